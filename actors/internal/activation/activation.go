@@ -72,6 +72,8 @@ type activation struct {
 	handlerName string // type of the message whose handler ran last
 	workerName  string // the worker that ran it, if any
 	stepName    string // set if that was a step of a saga, other than its first
+	// workerResult is that handler's result. It is kept only during its call, because it holds a whole frame.
+	workerResult entityext.WorkerResult
 
 	failure error // error of the first record that failed
 	loadErr error // reason why the state could not be read

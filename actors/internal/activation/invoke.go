@@ -81,6 +81,7 @@ func (a *activation) runHandler(d *decision, inv invocation) error {
 	running := a.node.running.Begin(a.shard, a.ref, a.handlerName)
 	reply, err := a.call(inv.handler, ctx, state, inv.message)
 	a.workerName = entityext.Of(ctx).Worker
+	a.workerResult = entityext.Of(ctx).Result
 	d.now = ctx.Time() // a worker may have run the handler earlier; this is then the time of that run
 	// Run the index functions before the message is removed from the list of running handlers. They are user
 	// code too, and if they crash the process, that list shows which message was responsible.
@@ -277,6 +278,9 @@ func (a *activation) logFailure(f *handlerError) error {
 	cause := codefailure.Cause{Message: f.text, Worker: a.workerName}
 	a.cfg.Logger.Error("a handler failed", a.attr(), cause.WorkerAttr(), slog.String("message", a.handlerName), slog.Any("error", f))
 	a.node.noteFailure(a.ref, a.code(), f.how, cause)
+	if a.workerResult != nil {
+		a.workerResult.Fail()
+	}
 	return f
 }
 

@@ -68,6 +68,7 @@ func (s *scheduler) runSlice() {
 		s.running = c
 		executed := a.try(c)
 		s.running, a.ahead.events = nil, nil
+		a.workerResult = nil
 		if !executed {
 			s.awaitMemory(c, first)
 			return

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -158,6 +159,46 @@ func TestFailuresNameTheirWorker(t *testing.T) {
 		_, row, _ := strings.Cut(writ(t, m.Cluster, "apps", "list"), "canary-7")
 		if cells := strings.Fields(row); len(cells) != 5 || !slices.Equal(cells[2:], []string{"1", "2", "1"}) {
 			t.Errorf("the worker is listed with %q, want one node, two tasks and one failure", row)
+		}
+	})
+}
+
+func TestAnInvalidResultIsAFailureOfItsWorker(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		const note entity.Name[*v1.Told] = "note"
+		m := startMarket(t, 1, parks, sleeps)
+		for name, id := range map[string]string{"healthy": "a", "canary-1": "", "canary-2": ""} {
+			k := note.Kind()
+			mail := entity.NewSink[*v1.Told, *v1.Told](note, "mail", "{}")
+			mail.ForSagas(k)
+			saga := entity.NewCommand[*v1.Told, *v1.Told](note).Saga(k, 0)
+			sent := entity.NewStep[*v1.Told](saga, "sent")
+			saga.Start(func(_ *entity.Context, state, cmd *v1.Told) (*entity.Next, error) {
+				return saga.Reply(state, mail.Request(id, cmd).Harmless().Then(sent)), nil
+			})
+			sent.Handle(func(_ *entity.Context, state, _ *v1.Told) (*entity.Next, error) { return saga.Finish(state), nil })
+			m = &market{Cluster: m.Cluster, t: t, app: worker.App{Name: "notes", Kinds: []entity.Definer{k}}}
+			m.startWorker(name)
+		}
+		deployApp(t, m.Cluster, m.app)
+		// By turns alone, each of these commands would always meet the same worker.
+		succeeded, failures := map[int]bool{}, 0
+		for n := range 9 {
+			if _, err := m.Client().Submit(t.Context(), string(note), fmt.Sprint(n%3), fmt.Sprint(n), &v1.Told{}, client.SubmitOptions{}); err != nil {
+				failures++
+			} else {
+				succeeded[n%3] = true
+			}
+		}
+		listed := 0
+		for row := range strings.Lines(writ(t, m.Cluster, "apps", "list")) {
+			if cells := strings.Fields(row); strings.Contains(row, "canary-") {
+				n, _ := strconv.Atoi(cells[len(cells)-1])
+				listed += n
+			}
+		}
+		if len(succeeded) != 3 || failures == 0 || listed != failures {
+			t.Errorf("%d of 3 commands have succeeded, and %d of %d failures are listed", len(succeeded), listed, failures)
 		}
 	})
 }

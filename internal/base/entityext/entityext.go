@@ -80,6 +80,8 @@ type Context[D any] struct {
 	Sagas SagaGuard
 	// Worker names the worker that has run the handler, if one has.
 	Worker string
+	// Result is what that worker has returned, or nil.
+	Result WorkerResult
 	// Undo is set if the message is a saga's undo.
 	Undo     bool
 	caughtUp bool

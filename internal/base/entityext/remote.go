@@ -59,3 +59,9 @@ type Urgency interface {
 
 // WaitsForWorker is the value of the error detail "waits_for" if no worker could run a message.
 const WaitsForWorker = "WORKER"
+
+// WorkerResult is the result of a handler that has run in a worker.
+type WorkerResult interface {
+	// Fail counts the result as a failure of its worker, once, and makes the message's retry prefer another worker.
+	Fail()
+}

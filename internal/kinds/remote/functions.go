@@ -162,7 +162,7 @@ func (c *conn) noteOutcome(t *task, result *workerproto.Result, err error) {
 		p.retries.clear(t)
 		return
 	}
-	p.retries.add(t.ref, &t.steps[0], c)
+	p.retries.add(t.ref, &t.steps[0], t.failedOn, c)
 	if how != "" {
 		c.countFailure(t)
 	}

@@ -112,6 +112,7 @@ type call struct {
 	found   []entity.StoredReply // the pending replies that have been looked up
 	// lenient is set when an undo runs again, because the worker has found it invalid.
 	lenient bool
+	failed  bool
 }
 
 func (h *call) run() (proto.Message, error) {
@@ -137,6 +138,7 @@ func (h *call) run() (proto.Message, error) {
 	}
 	if worker := h.frame.from; worker != nil {
 		entityext.Of(h.c).Worker = worker.Name
+		entityext.Of(h.c).Result = h
 	}
 	if len(result.Invalid) > 0 && entityext.Of(h.c).Undo && !h.lenient { // a deploy may have tightened a validator
 		h.lenient = true
@@ -158,16 +160,28 @@ func (h *call) run() (proto.Message, error) {
 // fail counts a failure of the handler against its app and its worker.
 func (h *call) fail(reason string) {
 	h.pool.count(h.kind.App, reason)
-	if worker := h.frame.from; worker != nil {
+	h.Fail()
+}
+
+// Fail implements entityext.WorkerResult.
+func (h *call) Fail() {
+	if worker := h.frame.from; worker != nil && !h.failed {
+		h.failed = true
 		worker.countFailure(h.task)
+		h.retryElsewhere()
 	}
-	h.retryElsewhere()
 }
 
 // retryElsewhere makes the message's next attempt prefer another worker.
 func (h *call) retryElsewhere() {
-	if s, err := h.step(); err == nil && h.frame.from != nil {
-		h.pool.retries.add(h.c.Self(), &s, h.frame.from)
+	worker := h.frame.from
+	if worker == nil {
+		return
+	}
+	if t := h.task; t != nil {
+		h.pool.retries.add(t.ref, &t.steps[0], t.failedOn, worker)
+	} else if s, err := h.step(); err == nil { // only a first attempt is prepared
+		h.pool.retries.add(h.c.Self(), &s, nil, worker)
 	}
 }
 

@@ -51,8 +51,8 @@ func (r *retries) find(ref entity.Ref, s *step) []uint64 {
 	return r.failedOn[r.key(ref, s)]
 }
 
-// add notes that a message has failed on a connection.
-func (r *retries) add(ref entity.Ref, s *step, c *conn) {
+// add notes that a message has failed on a connection, after the earlier ones.
+func (r *retries) add(ref entity.Ref, s *step, earlier []uint64, c *conn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.failedOn == nil || len(r.failedOn) >= maxRetries {
@@ -60,7 +60,7 @@ func (r *retries) add(ref entity.Ref, s *step, c *conn) {
 		r.seed = maphash.MakeSeed()
 	}
 	key := r.key(ref, s)
-	others := slices.DeleteFunc(slices.Clone(r.failedOn[key]), func(id uint64) bool { return id == c.id })
+	others := slices.DeleteFunc(slices.Clone(earlier), func(id uint64) bool { return id == c.id })
 	r.failedOn[key] = append(others[max(0, len(others)+1-maxFailedOn):], c.id)
 	r.latest = time.Now()
 	r.used.Store(true)
