@@ -76,7 +76,8 @@ const (
 
 // Disk reads a file by offset. It is safe for concurrent use, and returns errors once the file is closed.
 type Disk interface {
-	// ReadCached fills b if that needs no wait for the disk, and reports whether it has.
+	// ReadCached fills b if that needs no wait for the disk, and reports whether it has. Otherwise, Linux 5.9 and later
+	// begin to read the range in the background.
 	ReadCached(b []byte, at int64) bool
 	// Read fills b, and leaves the data in the page cache.
 	Read(b []byte, at int64) error

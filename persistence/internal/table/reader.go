@@ -2,11 +2,19 @@ package table
 
 import (
 	"encoding/binary"
+	"os"
 
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/extent"
 	"writ/persistence/internal/layout"
 	"writ/persistence/internal/ribbon"
+)
+
+const (
+	// maxOrderedGap is the distance up to which two misses count as ordered. Random ones are rarely that close.
+	maxOrderedGap = 16 << 10
+	// lookAhead is the number of bytes that are requested after such a miss.
+	lookAhead = 64 << 10
 )
 
 // Reader reads tables. It is not safe for concurrent use.
@@ -25,9 +33,17 @@ type Reader struct {
 
 // Read returns a part of an extent, unverified, in a new slice.
 func (r *Reader) Read(e *extent.Extent, at, size int) []byte {
-	b, offset := make([]byte, size), e.At+int64(at)
+	b := make([]byte, size)
+	if !r.Disk.ReadCached(b, e.At+int64(at)) {
+		r.readMissed(b, e, at)
+	}
+	return b
+}
+
+// readMissed fills b with a part of an extent that is not in the page cache.
+func (r *Reader) readMissed(b []byte, e *extent.Extent, at int) {
+	size, offset := len(b), e.At+int64(at)
 	switch {
-	case r.Disk.ReadCached(b, offset):
 	case r.Mode == layout.NonBlocking:
 		panic(&layout.MissError{Disk: r.Disk, At: offset, Size: size})
 	case r.ReadsAhead && size < maxReadAhead:
@@ -40,7 +56,6 @@ func (r *Reader) Read(e *extent.Extent, at, size int) []byte {
 	default:
 		codec.Must(r.Disk.Read(b, offset))
 	}
-	return b
 }
 
 // ReadInBulk is like Read for data that is read only once. In the mode layout.Bulk, it bypasses the page cache.
@@ -89,10 +104,38 @@ func (r *Reader) cachedBlock(t *Table, at, size int) []byte {
 	id := blockID{t.Extent, at}
 	block := r.Cache.block(id)
 	if block == nil {
-		block = r.section(t, at, at+size)
+		block = OpenSection(t.Extent.ID, at, r.readBlock(t, at, size))
 		r.Cache.add(id, block)
 	}
 	return block
+}
+
+func (r *Reader) readBlock(t *Table, at, size int) []byte {
+	b := make([]byte, size)
+	if !r.Disk.ReadCached(b, t.Extent.At+int64(at)) {
+		r.anticipate(t, int64(at), int64(at+size))
+		r.readMissed(b, t.Extent, at)
+	}
+	return b
+}
+
+// anticipate requests the bytes after a missed block, if that closely follows the table's previous miss. Cleanup looks
+// its keys up in order, and would otherwise need an operation for each block. It does not wait for the disk.
+func (r *Reader) anticipate(t *Table, from, to int64) {
+	previous := t.requested.Load()
+	if previous-lookAhead <= from && to <= previous {
+		return // the block may be on its way
+	}
+	if previous > 0 && previous < to && from-previous <= maxOrderedGap {
+		// A request that began in the missed block's last page would stop there.
+		page := int64(os.Getpagesize())
+		next := (t.Extent.At+to+page-1)/page*page - t.Extent.At
+		to = min(to+lookAhead, int64(t.IndexAt))
+		if next < to {
+			r.Disk.ReadCached(make([]byte, to-next), t.Extent.At+next)
+		}
+	}
+	t.requested.Store(to)
 }
 
 // position decodes the value of an index entry.

@@ -15,6 +15,8 @@
 package table
 
 import (
+	"sync/atomic"
+
 	"github.com/cespare/xxhash/v2"
 
 	"writ/persistence/internal/extent"
@@ -42,6 +44,8 @@ type Table struct {
 	IndexAt, FilterAt, Size int
 
 	index, filter slot
+	// requested is the end of what a lookup has last requested from the disk.
+	requested atomic.Int64
 }
 
 // Format holds the choices that differ between tables.
