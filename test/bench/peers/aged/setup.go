@@ -87,9 +87,9 @@ func (s setup) String() string {
 	return text
 }
 
-// on returns the same data on another system.
-func (s setup) on(system string) setup {
-	s.system = system
+// onLastRelease returns the same data on the last release.
+func (s setup) onLastRelease() setup {
+	s.system = lastRelease
 	return s
 }
 

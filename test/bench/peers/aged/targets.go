@@ -27,7 +27,7 @@ func (r results) targets(o options) (all []Target) {
 			own = []Target{{"disk reads of all nodes for each removed order", r.median(s, caseCold, readsPerOrder), "≤", 2}}
 		case o.limits.Local():
 			for _, name := range []string{caseNew, caseUpdate, caseRead, caseSaga} {
-				own = append(own, Target{name + " ÷ last release", r.ratio(s, s.on(lastRelease), name, perSecond), "≥", 0.95})
+				own = append(own, Target{name + " ÷ last release", r.ratio(s, s.onLastRelease(), name, perSecond), "≥", 0.95})
 			}
 		case s.orders > 0:
 			own = slices.Concat(r.loadTargets(o, s), r.operationTargets(o, s), r.secondDayTargets(s), r.timerTargets(o, s))
@@ -76,7 +76,7 @@ func (r results) operationTargets(o options, s setup) (targets []Target) {
 	for _, c := range o.cases {
 		took := r.median(s, c.name, seconds)
 		if c.operation != nil && c.operation.passes > 0 {
-			targets = append(targets, Target{c.name + " ÷ last release", r.ratio(s, s.on(lastRelease), c.name, seconds), "≤", 1.2})
+			targets = append(targets, Target{c.name + " ÷ last release", r.ratio(s, s.onLastRelease(), c.name, seconds), "≤", 1.2})
 		}
 		switch {
 		case c.operation == nil:
@@ -112,7 +112,7 @@ func (r results) secondDayTargets(s setup) (targets []Target) {
 	return append(targets,
 		Target{"a stream has caught up after, s", r.median(s, caseStream, seconds), "≤", 30},
 		Target{"bytes that it reads ÷ bytes that have changed", r.median(s, caseStream, readPerChanged), "≤", 5},
-		Target{"sagas in the third window ÷ last release", r.ratio(s, s.on(lastRelease), caseWindows, perSecond), "≥", 0.95},
+		Target{"sagas in the third window ÷ last release", r.ratio(s, s.onLastRelease(), caseWindows, perSecond), "≥", 0.95},
 		Target{"sagas in the third window ÷ the first", r.median(s, caseWindows, perSecond) / r.median(s, caseWindows, firstWindow), "≥", 0.85})
 }
 
@@ -121,6 +121,6 @@ func (r results) timerTargets(o options, s setup) []Target {
 		{"timers: p99 of the first 3 s ÷ the control", r.median(s, caseTimers, startP99) / r.median(s, caseTimers, controlStartP99), "≤", 2},
 		{fmt.Sprintf("timers: p99 after %v in the worst run, ms", o.warmup), slices.Max(r.sorted(s, caseTimers, p99)), "≤", 150},
 		{"timers beside a light load ÷ idle", r.median(s, caseTimersLight, removalRate) / r.median(s, caseTimersIdle, removalRate), "≥", 0.5},
-		{"timers on an idle node ÷ last release", r.ratio(s, s.on(lastRelease), caseTimersIdle, removalRate), "≥", 0.95},
+		{"timers on an idle node ÷ last release", r.ratio(s, s.onLastRelease(), caseTimersIdle, removalRate), "≥", 0.95},
 	}
 }
