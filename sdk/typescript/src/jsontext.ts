@@ -30,22 +30,35 @@ export class Digits {
 }
 
 const LONG_NUMBER = /(?:^|[:,[])\s*-?(?:[\d.]{16}|[\d.]+[eE])/;
+/** Finds a key with an escape. The JSON.parse of Node.js 26.10 can mistake it for a key of an earlier text. */
+const ESCAPED_KEY = /\\.[^"\\]*"\s*:/;
 
 /** Is like JSON.parse, but lets a function convert each number, if any has many digits or an exponent. */
 export function parse(text: string, convert: (digits: string) => unknown): unknown {
   const value: unknown = JSON.parse(text);
-  return LONG_NUMBER.test(text) ? parseNumbers(text, convert) : value;
+  return LONG_NUMBER.test(text) || ESCAPED_KEY.test(text) ? parseNumbers(text, convert) : value;
 }
 
-/** Parses a valid text, and lets a function convert each number. */
+/** Parses a valid text, and lets a function convert each number. JSON.parse gets indexes in place of numbers and strings. */
 export function parseNumbers(text: string, convert: (digits: string) => unknown): unknown {
-  const numbers: unknown[] = [];
-  let inString = false;
-  const indexed = text.replace(/\\.|"|-?\d[\d.eE+-]*/g, (token) => {
-    if (token === '"') inString = !inString;
-    return inString || token === '"' ? token : String(numbers.push(convert(token)) - 1);
+  const scalars: unknown[] = [];
+  const tokens = /\\.|"|-?\d[\d.eE+-]*/g;
+  let indexed = "";
+  let copied = 0;
+  for (let token = tokens.exec(text); token; token = tokens.exec(text)) {
+    const isString = token[0] === '"';
+    let last = isString ? tokens.exec(text) : null;
+    while (last && last[0] !== '"') last = tokens.exec(text);
+    const scalar = text.slice(token.index, tokens.lastIndex);
+    indexed += `${text.slice(copied, token.index)}"${scalars.length}"`;
+    scalars.push(isString ? JSON.parse(scalar) : convert(scalar));
+    copied = tokens.lastIndex;
+  }
+  return JSON.parse(indexed + text.slice(copied), (_, value: unknown) => {
+    if (typeof value === "string") return scalars[Number(value)];
+    if (typeof value !== "object" || value === null || Array.isArray(value)) return value;
+    return Object.fromEntries(Object.entries(value).map(([key, member]) => [scalars[Number(key)], member]));
   });
-  return JSON.parse(indexed, (_, value: unknown) => (typeof value === "number" ? numbers[value] : value));
 }
 
 export const isInteger = (digits: string) => /^-?\d+$/.test(digits);

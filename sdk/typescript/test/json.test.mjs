@@ -45,6 +45,13 @@ test("numbers are not rounded", () => {
   equal(textOf(Object.assign(read("[0.10000000000000001]"), { data: [0.1, 1] })), "[0.1,1]");
 });
 
+test("keys with escapes are told apart", () => {
+  for (const key of ["\\", "\n", "\0", '"']) {
+    const data = { first: 1, [key]: 2 };
+    equal(unmarshal(Doc, marshal(Doc, { data })), { data });
+  }
+});
+
 test("numbers are found in random texts", (t) => {
   let seed = 1;
   t.diagnostic(`seed ${seed}`);
