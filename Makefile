@@ -354,7 +354,7 @@ chaos-long: ## "make chaos" with its full numbers, and on containers
 
 # The simulation and the combined test have targets of their own.
 .PHONY: long
-long: build tools-interop ## The long form of every test that reads WRIT_LONG
+long: build tools-interop tools-libraries ## The long form of every test that reads WRIT_LONG
 	@if command -v mvn >/dev/null; then scripts/install-tool debezium; fi
 	@export WRIT_LONG=1; go run ./test/helpers/longtests $$(go list -f '{{.Dir}}' ./... | grep -vE '/test/(combined|sim)$$') | $(call run-found,2)
 	WRIT_LONG=1 go test -vet=off -count=1 -timeout=1h ./test/evolution -seed 0
@@ -520,7 +520,7 @@ nightly-stages = $(if $(STAGES),$(filter $(foreach s,$(STAGES),$(s) +$(s) -$(s))
 nightly-typos  = $(filter-out $(nightly-names),$(STAGES))
 
 .PHONY: nightly
-nightly: $(if $(filter +chaos-beside faults,$(nightly-stages)),tools-servers) build ## Full-size runs, new seeds, fuzzing and timing; STAGES='sim fuzz' runs only those stages
+nightly: $(if $(filter +chaos-beside faults long,$(nightly-stages)),tools-servers) build ## Full-size runs, new seeds, fuzzing and timing; STAGES='sim fuzz' runs only those stages
 	$(if $(nightly-typos),$(error no nightly stage $(nightly-typos); the stages are: $(nightly-names)))
 	@first=$$(date +%s); seeds=$$first-$$((first + $(nightly-seeds) - 1)); \
 	echo "night $(NIGHT) of 7: 500 seeds of the simulation from $$first, and the seeds $$seeds of the combined test"; \

@@ -49,9 +49,7 @@ func TestNATSDuplicateThatIsNotStored(t *testing.T) {
 
 func TestNATSReplicatedStream(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("it waits for elections and for a duplicate window")
-	}
+	needBuiltServers(t)
 	addrs := servers.NATSCluster(t, `authorization {users: [{user: writ, password: `+servers.Password+`},
 		{user: limited, password: `+servers.Password+`, permissions: {publish: {deny: "events.>"}}}]}`)
 	config := &nats.StreamConfig{Name: "events", Subjects: []string{"events.*"}, Replicas: 3, Discard: nats.DiscardNew, MaxMsgs: 2, Duplicates: 5 * time.Second}

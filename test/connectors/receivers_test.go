@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -42,6 +43,14 @@ func (r receiver) at(text string) string { return strings.ReplaceAll(text, "ADDR
 var receivers = map[string]func(t *testing.T, next func() answerFault) receiver{
 	"http": processor, "webhook": subscriber, "kafka": broker, "postgres": database,
 	"nats": jetStream, "s3": minio, "versitygw": versitygw, "mail": mailbox, "redis": redisStream,
+}
+
+// needBuiltServers leaves a test to the long run, because its server takes minutes to build.
+func needBuiltServers(t *testing.T) {
+	t.Helper()
+	if os.Getenv("WRIT_LONG") == "" {
+		t.Skip(`only with WRIT_LONG=1, after "make tools-servers"`)
+	}
 }
 
 func serve(tb testing.TB, handler http.HandlerFunc) (addr string) {
@@ -214,6 +223,7 @@ func minio(t *testing.T, next func() answerFault) receiver {
 
 func versitygw(t *testing.T, next func() answerFault) receiver {
 	t.Helper()
+	needBuiltServers(t)
 	addr, _ := servers.S3(t, "events")
 	return bucketAt(t, addr, next)
 }
