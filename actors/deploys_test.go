@@ -25,7 +25,7 @@ func (removals) KeyNames(string) map[string]string {
 	return map[string]string{"google.protobuf.StringValue": "google.protobuf.StringValue"}
 }
 
-func (removals) DropRemoved(_ string, m proto.Message) bool {
+func (removals) DropRemoved(_, _ string, m proto.Message) bool {
 	m.ProtoReflect().SetUnknown(nil)
 	return true
 }

@@ -42,13 +42,13 @@ func (n *Node) unlessOutdated(def *entity.Definition, refusal error) error {
 }
 
 // dropRemoved drops the fields that a deploy has removed from a stored message, and returns the path of a field
-// that the kind does not know, or "". See [entityext.Registry.DropRemoved].
-func (a *activation) dropRemoved(m proto.Message, caughtUp *bool) (unknown string, _ error) {
+// that the kind does not know, or "". See [entityext.Registry.DropRemovedFrom].
+func (a *activation) dropRemoved(emitter string, m proto.Message, caughtUp *bool) (unknown string, _ error) {
 	path, found := entity.DropReserved(m)
 	if !found {
 		return "", nil
 	}
-	if known, err := entityext.Of(a.cfg.Registry).DropRemoved(a.ref.Kind, m, caughtUp); known || err != nil {
+	if known, err := entityext.Of(a.cfg.Registry).DropRemovedFrom(a.ref.Kind, emitter, m, caughtUp); known || err != nil {
 		return "", err
 	}
 	return path, nil

@@ -395,7 +395,7 @@ func (in *inbox) open(event *recordv1.Row, caughtUp *bool) (inv invocation, _ er
 	if err := proto.Unmarshal(event.GetEvent().GetData(), message); err != nil {
 		return inv, refusal(nodev1.Refusal_REJECTED, "the event's bytes are not a %s", name)
 	}
-	path, err := a.dropRemoved(message, caughtUp)
+	path, err := a.dropRemoved(event.GetSource().GetKind(), message, caughtUp)
 	if path != "" {
 		// The event has an unknown field, which a newer node wrote. Dropping it would lose information.
 		return inv, refusal(nodev1.Refusal_UNKNOWN_KIND, "event %s has a field that node %s does not know: %s%s",

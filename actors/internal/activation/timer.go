@@ -592,7 +592,7 @@ func (t *timers) fireCommand(c *admission.Call, fired *firedTimer) {
 		t.fail(c, fired, "the command's bytes are not a "+name, 0)
 		return
 	}
-	if path, err := a.dropRemoved(command, new(bool)); err != nil {
+	if path, err := a.dropRemoved(a.ref.Kind, command, new(bool)); err != nil {
 		c.Refuse(err)
 		return
 	} else if path != "" {

@@ -27,8 +27,9 @@ type Registry[D any] struct {
 // History knows the fields and commands that the kinds have had in any version.
 type History interface {
 	// DropRemoved drops the removed fields from a stored message that a kind is about to handle. It reports
-	// whether the kind may handle the rest, which is false if a newer version has written a part of it.
-	DropRemoved(kind string, m proto.Message) bool
+	// whether the kind may handle the rest, which is false if a newer version has written a part of it. The emitter
+	// is the kind that has written the message.
+	DropRemoved(kind, emitter string, m proto.Message) bool
 	// Message returns a message of a kind with every field that it has had, or nil. The kind "" stands for any.
 	Message(kind string, name protoreflect.FullName) protoreflect.MessageDescriptor
 	// KeyNames maps every command that a kind has had to the name under which its keys are stored, or to "".
@@ -43,16 +44,21 @@ func (r *Registry[D]) IsStrict(kind *Kind) (strict, known bool) {
 	return r.Strict(kind.App, kind.Hash)
 }
 
-// DropRemoved calls [History.DropRemoved], or returns false if there is no history. The registry may be nil.
+// DropRemoved is like [Registry.DropRemovedFrom] for a message that the kind itself has written.
+func (r *Registry[D]) DropRemoved(kind string, m proto.Message, caughtUp *bool) (known bool, _ error) {
+	return r.DropRemovedFrom(kind, kind, m, caughtUp)
+}
+
+// DropRemovedFrom calls [History.DropRemoved], or returns false if there is no history. The registry may be nil.
 //
 // A deploy that this node has not seen yet may have brought a field back, so it first catches up, and returns
 // NOT_EXECUTED if it cannot. Messages that are all stored already can share caughtUp, and so one request.
-func (r *Registry[D]) DropRemoved(kind string, m proto.Message, caughtUp *bool) (known bool, _ error) {
+func (r *Registry[D]) DropRemovedFrom(kind, emitter string, m proto.Message, caughtUp *bool) (known bool, _ error) {
 	if r == nil || r.History == nil {
 		return false, nil
 	}
 	if !*caughtUp {
-		if !r.History.DropRemoved(kind, proto.Clone(m)) {
+		if !r.History.DropRemoved(kind, emitter, proto.Clone(m)) {
 			return false, nil
 		}
 		if err := r.CatchUp(); err != nil {
@@ -60,7 +66,7 @@ func (r *Registry[D]) DropRemoved(kind string, m proto.Message, caughtUp *bool) 
 		}
 		*caughtUp = true
 	}
-	return r.History.DropRemoved(kind, m), nil
+	return r.History.DropRemoved(kind, emitter, m), nil
 }
 
 // KeyName returns the name under which a kind stores or has stored a command's idempotency keys, or "".

@@ -43,8 +43,9 @@ func (h *History) KeyNames(kind string) map[string]string {
 }
 
 // DropRemoved drops the removed fields from a stored message that a kind is about to handle. It reports
-// whether the kind may handle the rest, which is false if a newer version has written a part of it.
-func (h *History) DropRemoved(kind string, m proto.Message) bool {
+// whether the kind may handle the rest, which is false if a newer version has written a part of it. The emitter
+// is the kind that has written the message.
+func (h *History) DropRemoved(kind, emitter string, m proto.Message) bool {
 	k, owner := h.Kind(kind)
 	if k == nil {
 		return false
@@ -76,7 +77,7 @@ func (h *History) DropRemoved(kind string, m proto.Message) bool {
 		for f, v := range m.Range {
 			enum, expected := fieldtype.Element(f).Enum(), false
 			eachValue(f, v, func(v protoreflect.Value) {
-				expected = expected || enum != nil && enum.Values().ByNumber(v.Enum()) == nil && h.expects(owner, m.Descriptor().FullName(), f.Number(), v.Enum())
+				expected = expected || enum != nil && enum.Values().ByNumber(v.Enum()) == nil && h.expects(owner, emitter, m.Descriptor().FullName(), f.Number(), v.Enum())
 			})
 			if enum != nil && !expected {
 				m.Clear(f)
@@ -88,9 +89,13 @@ func (h *History) DropRemoved(kind string, m proto.Message) bool {
 }
 
 // expects reports whether a program may yet learn an enum value in a field: because one of its versions that
-// may still run has it, or because another program has it and this one never did.
-func (h *History) expects(owner string, message protoreflect.FullName, field protoreflect.FieldNumber, value protoreflect.EnumNumber) bool {
-	for _, name := range append([]string{owner}, slices.Sorted(maps.Keys(h.programs))...) {
+// may still run has it, or because the emitter's program has it and this one never did.
+func (h *History) expects(owner, emitter string, message protoreflect.FullName, field protoreflect.FieldNumber, value protoreflect.EnumNumber) bool {
+	programs := []string{owner}
+	if k, sender := h.Kind(emitter); k != nil {
+		programs = append(programs, sender)
+	}
+	for _, name := range programs {
 		messages, _ := h.programs[name].messages()
 		if messages[message] == nil {
 			if name == owner {

@@ -206,9 +206,9 @@ func (g *Guard) History() (*schema.History, error) {
 }
 
 // DropRemoved implements entityext.History.
-func (g *Guard) DropRemoved(kind string, m proto.Message) bool {
+func (g *Guard) DropRemoved(kind, emitter string, m proto.Message) bool {
 	state, _ := g.cfg.State()
-	return state.GetSchemaHistory() != nil && g.judge(state).history.DropRemoved(kind, m)
+	return state.GetSchemaHistory() != nil && g.judge(state).history.DropRemoved(kind, emitter, m)
 }
 
 // Message implements entityext.History.

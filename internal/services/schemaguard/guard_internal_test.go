@@ -188,11 +188,44 @@ func TestRemovedFieldIsDroppedOnceNoNodeHasIt(t *testing.T) {
 			}{{"n2", next, "", false}, {"n1", old, "", false}, {"n2", old, "", true}, {"n2", next, "", false}, {"n1", old, "n2", true}} {
 				delete(state.GetNodes(), step.removed)
 				g, m := startAs(t, step.node, state, false, step.kind), old.Definition().NewState()
-				if err := proto.Unmarshal([]byte(data), m); err != nil || g.DropRemoved("k", m) != step.drops || step.drops && len(m.ProtoReflect().GetUnknown()) > 0 {
+				if err := proto.Unmarshal([]byte(data), m); err != nil || g.DropRemoved("k", "k", m) != step.drops || step.drops && len(m.ProtoReflect().GetUnknown()) > 0 {
 					t.Fatalf("step %d of %q: %v, %v", i, data, m, err)
 				}
 			}
 		})
+	}
+}
+
+func TestOnlyTheEmittersEnumValueMakesAMessageWait(t *testing.T) {
+	t.Parallel()
+	var history *schema.History
+	var message proto.Message
+	for app, values := range map[string]string{"orders": "", "stock": "", "ads": "VIP = 1;"} {
+		parsed, err := manifest.Parse(fmt.Appendf(nil, `{"app":%q,"protos":{"a.proto":"syntax = 'proto3'; package a; message M { enum E { NONE = 0; %s } E e = 1; }"},
+			"kinds":[{"name":%[1]q,"state":"a.M","events":["a.M"]}]}`, app, values))
+		if err != nil {
+			t.Fatal(err)
+		}
+		registry, err := entity.NewRegistry(parsed.Kinds(nil)...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		version, err := schema.Version(registry, app)
+		if err == nil {
+			history, err = history.With(app, version)
+		}
+		if err == nil && app == "orders" {
+			message = registry.Kind(app).NewState()
+			err = proto.Unmarshal([]byte("\x08\x01"), message)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	for emitter, handled := range map[string]bool{"orders": true, "stock": true, "unknown": true, "ads": false} {
+		if history.DropRemoved("orders", emitter, message) != handled {
+			t.Errorf("a message from %s is handled: %v", emitter, !handled)
+		}
 	}
 }
 
