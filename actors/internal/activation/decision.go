@@ -138,6 +138,13 @@ func (a *activation) compose(d *decision) error {
 	if d.record != nil {
 		return nil
 	}
+	if !d.handled {
+		return a.composeRecord(d)
+	}
+	return a.blameWorker(a.composeRecord(d))
+}
+
+func (a *activation) composeRecord(d *decision) error {
 	commit, err := a.composeChanges(d)
 	if err != nil {
 		return err

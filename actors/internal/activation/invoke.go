@@ -62,6 +62,14 @@ func (f *handlerError) Error() string { return f.text }
 func (a *activation) invoke(d *decision, inv invocation) error {
 	err := a.runHandler(d, inv)
 	a.measureHandler(d, inv, err)
+	return a.blameWorker(err)
+}
+
+// blameWorker counts an exceeded limit as a failure of the worker that has run the last handler, if any. It returns err.
+func (a *activation) blameWorker(err error) error {
+	if err != nil && a.workerResult != nil {
+		a.workerResult.FailIfTooLarge(err)
+	}
 	return err
 }
 

@@ -59,6 +59,8 @@ type Query struct {
 	read      read
 	turn      admission.Turn
 	panicked  *codefailure.Cause // set once the handler has panicked
+	// workerResult is set once the handler has run in a worker.
+	workerResult entityext.WorkerResult
 }
 
 // OpenRead validates and decodes a read request, and sets up the call c to fetch the entity's state from its
@@ -156,7 +158,11 @@ func (q *Query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
 		}
 	}
 	if size, limit := len(packed.GetValue()), q.node.cfg.Limits.Reply; q.handler != nil && size > limit {
-		return nil, config.TooLarge("reply", "Reply", size, limit)
+		refusal := config.TooLarge("reply", "Reply", size, limit)
+		if q.workerResult != nil {
+			q.workerResult.FailIfTooLarge(refusal)
+		}
+		return nil, refusal
 	}
 	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Read{
 		Read: &writv1.ReadResponse{State: packed, Version: s.version},
@@ -197,6 +203,7 @@ func (q *Query) run(state proto.Message, tables entity.Entries) (result proto.Me
 		}
 	}()
 	result, err = q.handler.Call(ctx, state, proto.Clone(q.message)) // cloned because the query may run twice
+	q.workerResult = entityext.Of(ctx).Result
 	if len(ctx.Entries())+len(ctx.Emitted())+len(ctx.Timers())+len(ctx.Journaled()) > 0 || ctx.Deleted() {
 		return nil, entity.Errorf(entity.HandlerPanic,
 			"the query's handler wrote to a table, emitted an event, changed a timer or deleted the entity: only command and event handlers may do that")

@@ -103,7 +103,7 @@ func (in *inbox) runRequest(d *decision, inv invocation, event *recordv1.Row) er
 		return err
 	}
 	if size, limit := len(d.reply.GetData()), a.node.maxMessage(); size > limit {
-		return entity.OverLimit("reply", "of the reply to a request", size, limit)
+		return a.blameWorker(entity.OverLimit("reply", "of the reply to a request", size, limit))
 	}
 	if !d.beginsSaga() && !slices.ContainsFunc(d.replies, func(r entity.ReplyChange) bool { return r.Name == "" }) {
 		if err := a.answerRequest(d, event, a.node.answerOf(d.reply, nil)); err != nil {

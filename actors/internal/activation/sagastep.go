@@ -185,7 +185,7 @@ func (sg *sagas) run(d *decision, s *openSaga, task *saga.Task) error {
 		if d.deleted { // nothing is left that a handler could correct
 			s.Abandoned = ""
 		}
-		return sg.invalid(task.Step, sg.accept(s, task, result))
+		return sg.invalid(task.Step, a.blameWorker(sg.accept(s, task, result)))
 	}
 	if rejection, ok := errors.AsType[*entity.Rejection](err); ok && task.Role < appv1.Step_UNDONE {
 		why, err := a.storedRefusal(rejection)

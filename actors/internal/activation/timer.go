@@ -614,7 +614,7 @@ func (t *timers) fireCommand(c *admission.Call, fired *firedTimer) {
 			// runs again if an operator retries the timer.
 			endSpan(d.span, nil)
 			a.record(d.message)
-			t.fail(c, fired, fired.rejection, 0)
+			t.fail(c, fired, fired.rejection, t.attemptsAfterRejection())
 			return
 		}
 	}
@@ -662,6 +662,15 @@ func (t *timers) attemptsAfter(err error) int {
 		return t.a.cfg.MaxCrashes
 	}
 	return t.a.cfg.MaxAttempts
+}
+
+// attemptsAfterRejection returns how many attempts a timer gets whose private command was rejected. A broken worker
+// may reject what the others accept.
+func (t *timers) attemptsAfterRejection() int {
+	if result := t.a.workerResult; result != nil && result.HasOtherWorker() {
+		return 2
+	}
+	return 1
 }
 
 // awaitUpgrade handles a timer that this node cannot execute, probably because a newer node set it during a

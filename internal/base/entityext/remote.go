@@ -64,4 +64,8 @@ const WaitsForWorker = "WORKER"
 type WorkerResult interface {
 	// Fail counts the result as a failure of its worker, once, and makes the message's retry prefer another worker.
 	Fail()
+	// FailIfTooLarge is like Fail if err says that the result exceeds a limit. It also lists that failure of the code.
+	FailIfTooLarge(err error)
+	// HasOtherWorker reports whether another worker has room for the message's retry.
+	HasOtherWorker() bool
 }

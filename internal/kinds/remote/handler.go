@@ -1,8 +1,10 @@
 package remote
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -127,11 +129,15 @@ func (h *call) run() (proto.Message, error) {
 		if err == nil {
 			err = h.exchange(t)
 		}
+		if t != nil {
+			h.task = t
+			h.frame = t.frame
+		}
 		if err != nil {
+			h.FailIfTooLarge(err) // the handler has read too much
 			return nil, h.abort(err)
 		}
-		h.task = t
-		h.frame, result, stamp = t.frame, &t.results[0], stamps.Add(1)
+		result, stamp = &t.results[0], stamps.Add(1)
 		if len(upcoming) > 0 {
 			*ahead.Prepared() = newChain(t, upcoming, h.state.stamp, stamp)
 		}
@@ -170,6 +176,28 @@ func (h *call) Fail() {
 		worker.countFailure(h.task)
 		h.retryElsewhere()
 	}
+}
+
+// FailIfTooLarge implements entityext.WorkerResult.
+func (h *call) FailIfTooLarge(err error) {
+	if entity.ReasonOf(err) != entity.TooLarge || h.frame == nil || h.frame.from == nil {
+		return
+	}
+	code := codefailure.Code{Handler: string(proto.MessageName(h.message))}
+	if run := entityext.SagaIfAny(h.c); run != nil && run.Input != nil {
+		code.Step = run.Input.Step
+	}
+	h.pool.cfg.Failures.Add(h.c.Self(), code, codefailure.Cause{Message: err.Error(), Worker: h.frame.from.Name})
+	h.Fail()
+}
+
+// HasOtherWorker implements entityext.WorkerResult.
+func (h *call) HasOtherWorker() bool {
+	h.pool.mu.Lock()
+	defer h.pool.mu.Unlock()
+	t := cmp.Or(h.task, &task{kind: h.kind})
+	able, _ := h.pool.appendAble(nil, t, 0) // after an error, there are none
+	return slices.ContainsFunc(able, func(c *conn) bool { return c != h.frame.from && !c.isBehind(t) })
 }
 
 // retryElsewhere makes the message's next attempt prefer another worker.
