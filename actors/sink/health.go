@@ -35,6 +35,8 @@ const (
 	// probeWait is how long a listing of the sinks waits for the result of a background check, counted from
 	// the start of that check.
 	probeWait = 2 * time.Second
+	// maxProbes limits the background checks that run at once, because each opens a connection.
+	maxProbes = 100
 	// maxSamples limits the number of sample events in a check.
 	maxSamples = 100
 	// maxFailing limits the failing lanes that are remembered.
@@ -54,6 +56,7 @@ type health struct {
 	checkError   string
 	verified     time.Time // time of the latest check or answered call
 	probeStart   time.Time
+	probeQueued  bool          // set if the latest background check had to wait for others
 	probing      chan struct{} // closed when the background check ends; nil if none is running
 }
 
@@ -143,17 +146,31 @@ func (s *Set) probe(k *sink) (done <-chan struct{}, start time.Time) {
 	stale := h.checkError != "" && time.Since(h.verified) >= recheckInterval
 	if h.probing == nil && (unexplained || stale || time.Since(h.verified) >= probeInterval) {
 		h.probing, h.probeStart = make(chan struct{}), time.Now()
-		go func() { // Close waits for it through inUse
-			ctx, cancel := context.WithTimeout(s.life, probeTimeout)
-			defer cancel()
-			_ = k.check(ctx) // check records the result in h
-			h.mu.Lock()
-			defer h.mu.Unlock()
-			close(h.probing)
-			h.probing = nil
-		}()
+		select {
+		case s.probes <- struct{}{}:
+			h.probeQueued = false
+		default:
+			h.probeQueued = true
+		}
+		go s.runProbe(k, h.probeQueued) // Close waits for it through inUse
 	}
 	return h.probing, h.probeStart
+}
+
+// runProbe runs a background check. A queued one first waits for a place in s.probes, and any other has its place.
+func (s *Set) runProbe(k *sink, queued bool) {
+	if queued {
+		s.probes <- struct{}{}
+	}
+	ctx, cancel := context.WithTimeout(s.life, probeTimeout)
+	defer cancel()
+	_ = k.check(ctx) // check records the result in k.health
+	<-s.probes
+	h := &k.health
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	close(h.probing)
+	h.probing = nil
 }
 
 var errChanged = errors.New("the sink has just changed: check again")
@@ -246,10 +263,11 @@ func (s *Set) Health(ctx context.Context, info *nodev1.DefinitionInfo) {
 }
 
 // neverVerified returns a problem if the receiver has not answered any call or check yet, and "" otherwise.
+// The delay of a queued check says nothing about its receiver.
 func (h *health) neverVerified() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.verified.IsZero() {
+	if h.verified.IsZero() && !h.probeQueued {
 		return "the receiver has not answered its first check yet"
 	}
 	return ""

@@ -67,6 +67,7 @@ type Set struct {
 	closing sync.WaitGroup
 	overdue overdueCalls
 	memory  callMemory
+	probes  chan struct{}   // holds a value for each running background check
 	life    context.Context //nolint:containedctx // ends background checks at Close
 	cancel  context.CancelFunc
 }
@@ -106,7 +107,7 @@ type sink struct {
 
 // NewSet returns a set that opens its connectors on first use. The caller must call Close.
 func NewSet(cfg Config) *Set {
-	s := &Set{cfg: cfg, memory: callMemory{limit: cfg.CallBytes}}
+	s := &Set{cfg: cfg, memory: callMemory{limit: cfg.CallBytes}, probes: make(chan struct{}, maxProbes)}
 	s.overdue.contradictions.log = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	s.life, s.cancel = context.WithCancel(context.Background())
 	s.latest.Store(&view{})
