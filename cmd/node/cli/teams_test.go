@@ -158,6 +158,22 @@ func testDeployChecksOtherApps(t *testing.T) {
 	c.want("apps remove stock.v1 --yes", "", 0, "warning kind stock: it is removed, but app order.v1 sends to it")
 }
 
+func TestDeployChecksAnAppThatEmitsToAll(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		const placed, withGift = "message Placed { int64 cents = 1; }", "message Placed { int64 cents = 1; bool gift = 2; }"
+		c := startTeams(t)
+		c.want(deployNow, teamApp("stock", placed, `, "events": ["c.Placed"]`, ""), 0, noFindings)
+		c.want(deployNow, teamApp("ads", "", "", ""), 0, noFindings)
+		c.want(deployNow, teamApp("order", placed, "", `"*"`), 0, noFindings)
+		c.want(previewDeploy, teamApp("order", withGift, "", `"*"`), 0, "deploy app stock.v1 with it first")
+		c.want(previewDeploy, teamApp("order", placed+" message Lost {}", "", `"*"`), 0, "c.Lost: it is new, and is not handled by any kind")
+		c.want("apps remove stock.v1 --yes", "", 0, "it is removed, but app order.v1 sends to it")
+		if r := towards("--addr", c.at.GRPC, "--token", c.token)(t, "apps", "remove", "ads.v1", "--yes"); strings.Contains(r.out, "warning") {
+			t.Errorf("an app that gets no messages is removed with: %s", r.out)
+		}
+	})
+}
+
 func TestLimitsOfSinks(t *testing.T) { virtual.Test(t, testLimitsOfSinks) }
 
 func testLimitsOfSinks(t *testing.T) {

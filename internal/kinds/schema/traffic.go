@@ -38,6 +38,19 @@ func sendersIn(registry *entity.Registry) map[string]*sender {
 	return all
 }
 
+// everyKind stands for all destinations in a manifest's emits_to.
+const everyKind = "*"
+
+// named returns the destinations that the program's manifest names.
+func (s *sender) named() []string {
+	return slices.DeleteFunc(slices.Clone(entityext.Of(s.kinds[0]).EmitsTo), func(kind string) bool { return kind == everyKind })
+}
+
+// sendsToAll reports whether the program may send to any kind.
+func (s *sender) sendsToAll() bool {
+	return s.program == Compiled || slices.Contains(entityext.Of(s.kinds[0]).EmitsTo, everyKind)
+}
+
 // copyOf returns the program's copy of a message, or nil.
 func (s *sender) copyOf(name string) protoreflect.MessageDescriptor {
 	if t := entityext.Of(s.kinds[0]).Messages[protoreflect.FullName(name)]; t != nil {
@@ -53,12 +66,14 @@ func (s *sender) copyOf(name string) protoreflect.MessageDescriptor {
 // would refuse or misread. The registry has all programs' kinds, and the history ends before the program's change.
 func (h *History) CheckTraffic(program string, registry *entity.Registry, sinks map[string]*nodev1.Definition) (changes []Change) {
 	for _, from := range sendersIn(registry) {
-		destinations := entityext.Of(from.kinds[0]).EmitsTo
-		if from.program == Compiled { // they may send to any kind
-			destinations = slices.AppendSeq(registry.Kinds(), maps.Keys(h.program(program).GetKinds()))
+		destinations := from.named()
+		if from.sendsToAll() {
+			destinations = append(destinations, registry.Kinds()...)
+			destinations = slices.AppendSeq(destinations, maps.Keys(h.program(program).GetKinds()))
 		}
+		slices.Sort(destinations)
 		var receivers []*entity.Definition
-		for _, kind := range destinations {
+		for _, kind := range slices.Compact(destinations) {
 			l := &link{diff: diff{subject: "kind " + kind}, history: h, program: program, from: from, kind: kind, def: registry.Kind(kind)}
 			l.was, l.to = h.Kind(kind)
 			if l.def != nil {
@@ -92,6 +107,9 @@ func (h *History) unhandled(from *sender, registry *entity.Registry, receivers [
 	}
 	for _, def := range receivers {
 		names = append(names, fmt.Sprintf("kind %s of %s", def.Name(), ProgramName(entityext.Of(def).App)))
+	}
+	if from.sendsToAll() {
+		names = []string{"any kind"}
 	}
 	own, inFields := entityext.Of(from.kinds[0]).Messages, messageSet{}
 	for _, t := range own {
@@ -138,7 +156,7 @@ func (l *link) check() {
 	case l.program == l.from.program:
 		l.add(false, "%s sends to it, but no kind or sink has this name", from).advise("deploy or define the receiver first")
 		return
-	case l.from.program != Compiled || len(sent) > 0:
+	case len(sent) > 0 || slices.Contains(l.from.named(), l.kind):
 		l.add(false, "it is removed, but %s sends to it", from).so("its requests would fail and its events would park").
 			advise("first deploy a version of %s that does not", from)
 		return
