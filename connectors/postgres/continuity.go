@@ -200,10 +200,12 @@ func (c *cursor) verify(ctx context.Context, t *tableState) error {
 	if was.started == 0 {
 		return c.findAnchors(ctx, t)
 	}
-	if failover {
-		if err := c.verifyPromotion(ctx, t); err != nil {
+	if was.restarted(is) && !upgraded {
+		if err := c.verifyRecovery(ctx, t, failover); err != nil {
 			return err
 		}
+	}
+	if failover {
 		c.doubts = append(c.doubts, fmt.Errorf("the server has failed over from timeline %d to %d. Writ found no lost commit, but cannot detect all: "+
 			"if replication was asynchronous, compare the last rows with their entities. Then forget this problem", was.timeline, is.timeline))
 	}
@@ -211,8 +213,11 @@ func (c *cursor) verify(ctx context.Context, t *tableState) error {
 		c.doubts = append(c.doubts, errors.New("the table has moved to another server, as with pg_upgrade. The rows that were read last are unchanged, "+
 			"so the source has kept its position. If you expected that move, forget this problem"))
 	}
-	if failover || upgraded { // these belong to the old server's log
-		c.at.wal, c.at.floor = 0, 0
+	if failover || upgraded {
+		c.at.wal = 0 // it belongs to the old server's log
+	}
+	if was.restarted(is) {
+		c.at.floor = 0 // it could be compared later with a recovery that came before the row
 	}
 	if interrupted {
 		c.bounded = false // reused transaction ids can add rows to the snapshot that is being read

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// This file decides whether a position still holds on a promoted standby, or after pg_upgrade.
+// This file decides whether a position still holds on a promoted standby, on a recovered server, or after pg_upgrade.
 
 // lookalikeRange is how many ids on each side of an anchor are searched for a row with the same content.
 const lookalikeRange = 1000
@@ -33,20 +33,24 @@ func (c *cursor) noteLog(t *tableState) {
 // promotedBefore reports whether the server is known to have become the primary before it had reached wal.
 func (t *tableState) promotedBefore(wal int64) bool { return t.replayed != 0 && t.replayed < wal }
 
+// mayLack reports whether the server may have become the primary before it had reached wal, if that is known.
+// A server forgets at a restart where it was promoted.
+func (t *tableState) mayLack(wal int64) bool { return t.replayed < wal }
+
 // upgradedSince reports whether the table was moved to this server as pg_upgrade does it: it has kept its OID, but was
 // created after all transactions of the position. No row that was inserted here can then have one of their ids.
 func (t *tableState) upgradedSince(p *position) bool {
 	return t.origin.table == p.origin.table && t.created >= p.reading.next
 }
 
-// verifyPromotion stops the source if the highest anchor may only look unchanged. A primary that has lost this row
-// can give its id and txid to a new row with the same content.
-func (c *cursor) verifyPromotion(ctx context.Context, t *tableState) error {
+// verifyRecovery stops the source if the highest anchor may only look unchanged after a restart or a failover. A server
+// that has lost this row can give its id and txid to a new row with the same content.
+func (c *cursor) verifyRecovery(ctx context.Context, t *tableState, failover bool) error {
 	id := c.at.highest.id
 	if t.promotedBefore(c.at.floor + 1) {
-		return c.stop(fmt.Sprintf("the new primary was promoted before it had replayed row %d, so it has lost commits", id))
+		return c.stop(fmt.Sprintf("the server began to accept writes before it had replayed row %d, so it has lost commits", id))
 	}
-	if !t.promotedBefore(c.at.wal) {
+	if !failover || !t.mayLack(c.at.wal) {
 		return nil
 	}
 	const query = `select exists (select from %[1]s a, %[1]s b where a.id = %[2]d and b.id between %[3]d and %[4]d and a.txid <> b.txid
@@ -55,6 +59,6 @@ func (c *cursor) verifyPromotion(ctx context.Context, t *tableState) error {
 	if err := c.conn.QueryRow(ctx, fmt.Sprintf(query, t.quoted, id, id-lookalikeRange, id+lookalikeRange)).Scan(&recurs); err != nil || !recurs {
 		return err
 	}
-	return c.stop(fmt.Sprintf("the new primary lacks the end of the old one's log, and may have lost commits: "+
+	return c.stop(fmt.Sprintf("the new primary may lack the end of the old one's log, and may have lost commits: "+
 		"row %d may be a new row, because other rows have the same content", id))
 }

@@ -53,6 +53,14 @@ func (o *outbox) follow() func() string {
 	}
 }
 
+// backdateStart makes the source notice a restart even if the server has started twice within a second.
+func (o *outbox) backdateStart() {
+	at, err := storedPosition(o.positions)
+	o.must(err)
+	at.origin.started--
+	o.positions[outboxStream] = at.String()
+}
+
 func failoverWithBacklog(o *outbox) {
 	page := o.addPage()
 	o.add(2, "2")
@@ -84,6 +92,51 @@ func lookalikeRows(o *outbox) {
 	o.expectError(true, "other rows have the same content")
 	watching.on(standby).expectError(true, "before it had replayed row 5")
 	o.expectSeek("3", connectors.SeekCounts{Repeated: 3, Estimated: true}, "111")
+}
+
+// The rows are as in lookalikeRows, but no server can say where it was promoted: one has restarted since, and the other
+// was restored from a copy of its files.
+func lookalikesAfterRestart(o *outbox) {
+	o.add(2, "1")
+	standby := o.db.Standby(o.t, false)
+	standby.Disconnect(o.t)
+	restored := o.db.Copy(o.t, false)
+	o.run("select pg_switch_wal()") // so that the log ends after that of the copy
+	o.run(unrelatedWrite)
+	poll := o.follow()
+	poll()
+	o.add(3, "1")
+	poll()
+	lost := o.run("select format('(%s, %L, %L)', id, txid, payload) from TABLE where id > 2")
+	promoted := o.promote(standby.Database)
+	standby.Stop(o.t)
+	standby.Restart(o.t)
+	restarted := o.on(restored)
+	restarted.backdateStart()
+	for want, o := range map[string]*outbox{"other rows have the same content": promoted, "before it had replayed row 5": restarted} {
+		o.run(strings.Repeat("begin; select pg_current_xact_id(); commit;", 50))
+		o.run("insert into TABLE (id, txid, payload) values " + strings.Join(lost, ","))
+		o.expectError(true, want)
+		o.expectSeek("3", connectors.SeekCounts{Repeated: 3, Estimated: true}, "111")
+	}
+}
+
+// Equal rows do not stop a source whose server has lost nothing in a crash or a restart.
+func harmlessRestart(o *outbox) {
+	server := servers.RestartablePostgres(o.t)
+	o = o.on(server.Database)
+	o.run(create)
+	for _, end := range []func(){server.Crash, func() { server.Stop(o.t) }} {
+		poll := o.follow()
+		poll()
+		o.add(3, "1")
+		poll()
+		end()
+		server.Restart(o.t)
+		o.backdateStart()
+		o.add(1, "2")
+		o.expect("2")
+	}
 }
 
 // The application reserves ids in advance, so a row with a reused txid can have a low id.

@@ -27,7 +27,14 @@ type RestartableDatabase struct {
 // Crash ends the server without a checkpoint, so that it must recover when it restarts.
 func (d *RestartableDatabase) Crash() { d.stop() }
 
-// Restart starts a server that has crashed.
+// Stop shuts the server down in order.
+func (d *RestartableDatabase) Stop(t T) {
+	t.Helper()
+	_, err := process.Run(context.Background(), postgresTool(t, d.server.Dir, "pg_ctl", "stop"))
+	must(t, err)
+}
+
+// Restart starts a server that has crashed or stopped.
 func (d *RestartableDatabase) Restart(t T) {
 	t.Helper()
 	d.stop = start(t, "ready to accept connections", syscall.SIGQUIT, d.server)

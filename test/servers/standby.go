@@ -60,7 +60,8 @@ func (d *RestartableDatabase) Upgrade(t T) *Database {
 	upgrade := postgresTool(t, dir, "pg_upgrade", "-U", User, "-p", port, "-P", port,
 		"-b", filepath.Dir(d.server.Args[0]), "-d", filepath.Join(d.server.Dir, "data"))
 	upgrade.Env = []string{"PGPASSWORD=" + string(password)}
-	for _, step := range []process.Command{postgresTool(t, d.server.Dir, "pg_ctl", "stop"), initDB(t, dir, string(password)), upgrade} {
+	d.Stop(t)
+	for _, step := range []process.Command{initDB(t, dir, string(password)), upgrade} {
 		_, err := process.Run(context.Background(), step)
 		must(t, err)
 	}
