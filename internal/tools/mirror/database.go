@@ -20,7 +20,11 @@ const (
 	maxConnections = 8
 	// statementTimeout ends a short transaction that PostgreSQL does not answer, so that it is reported and retried.
 	statementTimeout = 2 * time.Minute
+	// waitCanceled is a key in a connection's custom data.
+	waitCanceled = "wait canceled"
 )
+
+var errUnreplicated = errors.New("the commit's wait for a synchronous standby was canceled: check pg_stat_replication")
 
 // database is the PostgreSQL schema that holds the tables.
 type database struct {
@@ -55,6 +59,7 @@ func openDatabase(ctx context.Context, url, schema string) (*database, error) {
 	if conn.RuntimeParams["application_name"] == "" {
 		conn.RuntimeParams["application_name"] = "writ mirror"
 	}
+	conn.OnNotice = noteCanceledWait
 	config.BeforeConnect = followCertificates(url, &conn.Config)
 	pool, err := pgxpool.NewWithConfig(ctx, config)
 	return &database{pool: pool, schema: schema, watchEvery: abandonedAfter / watchReads}, err
@@ -76,16 +81,33 @@ func followCertificates(url string, first *pgconn.Config) func(context.Context, 
 	}
 }
 
+// noteCanceledWait records the warning with which a commit succeeds before a standby has confirmed it. That warning
+// has no code of its own, and its text may be translated.
+func noteCanceledWait(conn *pgconn.PgConn, notice *pgconn.Notice) {
+	if notice.Routine == "SyncRepWaitForLSN" {
+		conn.CustomData()[waitCanceled] = true
+	}
+}
+
 // name returns the quoted name of a table in the schema.
 func (d *database) name(table string) string { return quote(d.schema, table) }
 
 // transact runs a transaction. PostgreSQL ends it if this process freezes, so that another mirror can take over.
 // A wait for a lock fails soon, so that it is reported and frees its connection. Deferred constraints are checked at
-// once, because a refusal at the commit would not say which row to leave out.
+// once, because a refusal at the commit would not say which row to leave out. A commit that a synchronous standby
+// has not confirmed counts as failed, because a failover can still lose it.
 func (d *database) transact(ctx context.Context, do func(pgx.Tx) error) error {
 	const begin = `BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '30s';
-		SET LOCAL lock_timeout = '2s'; SET LOCAL jit = off; SET CONSTRAINTS ALL IMMEDIATE`
-	err := pgx.BeginTxFunc(ctx, d.pool, pgx.TxOptions{BeginQuery: begin}, do)
+		SET LOCAL lock_timeout = '2s'; SET LOCAL jit = off; SET LOCAL client_min_messages = warning; SET CONSTRAINTS ALL IMMEDIATE`
+	err := d.pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) error {
+		notes := conn.Conn().PgConn().CustomData()
+		delete(notes, waitCanceled)
+		err := pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: begin}, do)
+		if err == nil && notes[waitCanceled] != nil {
+			return errUnreplicated
+		}
+		return err
+	})
 	if hasCode(err, "25006") { // after a failover, the open connections lead to a standby
 		d.pool.Reset()
 	}

@@ -64,6 +64,28 @@ func put(t *testing.T, to *table, pairs ...string) error {
 	return to.commit(t.Context(), b, converter{to.kind.state, stored.Types{Types: protoregistry.GlobalTypes}, to.at.layout.Columns})
 }
 
+func TestCommitWaitsForTheStandby(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it starts PostgreSQL")
+	}
+	server := servers.Postgres(t)
+	db, err := openDatabase(t.Context(), server.URL+"&client_min_messages=error&pool_max_conns=1", "public")
+	must(t, err)
+	defer db.pool.Close()
+	table := opened(t, db, "k", "int32 n = 1;")
+	standby := server.Standby(t, true)
+	standby.Disconnect(t)
+	result := make(chan error, 1)
+	go func() { result <- put(t, table, "a", `{"n": 1}`) }()
+	server.Await(t, "select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep' and application_name = 'writ mirror'")
+	if err := <-result; !errors.Is(err, errUnreplicated) {
+		t.Fatalf("the commit has returned %v", err)
+	}
+	standby.Set(t, "primary_conninfo", server.URL)
+	must(t, put(t, opened(t, db, "k", "int32 n = 1;")))
+	standby.Await(t, "select from k where n = 1")
+}
+
 func TestTable(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it starts PostgreSQL")
