@@ -101,7 +101,7 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 	}
 	ctx, stop := untilTerminalCloses(ctx)
 	defer stop()
-	worker := &devWorker{argv: c.Worker, sources: devSources{root: ".", dataDir: c.Dir}, nodes: ready.Nodes, std: std}
+	worker := &devWorker{argv: c.Worker, sources: devSources{root: ".", dataDir: c.Dir, log: std.err}, nodes: ready.Nodes, std: std}
 	err = c.serve(ctx, c.hosted(kinds), worker, wanted, level, std)
 	if !errors.Is(err, errExampleName) {
 		return err

@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -10,11 +12,17 @@ import (
 	"strings"
 )
 
+// maxLinkedFiles is the number of files above which a link is taken to lead to data or to a build cache. Scanning
+// those several times per second would keep a CPU busy.
+const maxLinkedFiles = 10_000
+
 // devSources detects changes to the source files of a project.
 type devSources struct {
-	root    string
-	dataDir string // is left out
-	hashes  map[fileVersion][sha256.Size]byte
+	root       string
+	dataDir    string // is left out
+	log        io.Writer
+	largeLinks []string // are left out too
+	hashes     map[fileVersion][sha256.Size]byte
 }
 
 // fileVersion identifies a file's content without reading it.
@@ -41,8 +49,8 @@ func (s *devSources) fingerprint() string {
 	return text.String()
 }
 
-// files lists the source files. It follows symbolic links, except to the directories above the project, and ignores
-// errors, because files come and go meanwhile.
+// files lists the source files. It follows symbolic links, except to the directories above the project and to very
+// large ones. It ignores errors, because files come and go meanwhile.
 func (s *devSources) files() (files []fileVersion) {
 	root := realPath(s.root)
 	visited := map[string]bool{}
@@ -50,26 +58,43 @@ func (s *devSources) files() (files []fileVersion) {
 		visited[dir] = true
 	}
 	visited[realPath(s.dataDir)] = true
-	for queue := []string{root}; len(queue) > 0; queue = queue[1:] {
-		entries, _ := os.ReadDir(queue[0])
+	sizes := map[string]int{} // by link
+	for queue := []foundPath{{path: root}}; len(queue) > 0; queue = queue[1:] {
+		dir := queue[0]
+		entries, _ := os.ReadDir(dir.path)
+		sizes[dir.link] += len(entries)
+		if dir.link != "" && sizes[dir.link] > maxLinkedFiles {
+			fmt.Fprintf(s.log, "edits behind the link %s do not reload the worker, because it leads to over %d files\n", dir.link, maxLinkedFiles)
+			s.largeLinks = append(s.largeLinks, dir.link)
+			return s.files()
+		}
 		for _, e := range entries {
-			path := filepath.Join(queue[0], e.Name())
-			if e.Type() == fs.ModeSymlink {
-				path = realPath(path)
-			} else if !e.IsDir() && !isSourceFile(e.Name()) {
+			if e.Type().IsRegular() && !isSourceFile(e.Name()) {
 				continue
 			}
-			switch info, err := os.Stat(path); {
-			case err != nil:
-			case info.IsDir() && isSourceDir(e.Name()) && !visited[path]:
-				visited[path] = true
-				queue = append(queue, path)
+			found := dir.child(e)
+			switch info, err := os.Stat(found.path); {
+			case err != nil || slices.Contains(s.largeLinks, found.link):
+			case info.IsDir() && isSourceDir(e.Name()) && !visited[found.path]:
+				visited[found.path] = true
+				queue = append(queue, found)
 			case info.Mode().IsRegular() && isSourceFile(e.Name()):
-				files = append(files, fileVersion{path, info.Size(), info.ModTime().UnixNano()})
+				files = append(files, fileVersion{found.path, info.Size(), info.ModTime().UnixNano()})
 			}
 		}
 	}
 	return files
+}
+
+// foundPath is a real path, with the first symbolic link that has led to it, if any.
+type foundPath struct{ path, link string }
+
+func (dir foundPath) child(e fs.DirEntry) foundPath {
+	path := filepath.Join(dir.path, e.Name())
+	if e.Type() == fs.ModeSymlink {
+		return foundPath{realPath(path), cmp.Or(dir.link, path)}
+	}
+	return foundPath{path, dir.link}
 }
 
 func isSourceFile(name string) bool {

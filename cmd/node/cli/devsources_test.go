@@ -3,6 +3,8 @@ package cli
 import (
 	"os"
 	"path/filepath"
+	"strconv"
+	"strings"
 	"testing"
 )
 
@@ -29,6 +31,38 @@ func TestDevFollowsLinks(t *testing.T) {
 			noError(t, os.WriteFile(at(file), []byte(content), 0o600))
 			if noticed := sources.fingerprint() != before; noticed != watched {
 				t.Errorf("%s file %s: noticed is %v", content, file, noticed)
+			}
+		}
+	}
+}
+
+// The large directory is still watched as part of the project "data", although a link leads to it first.
+func TestDevSkipsLinksToLargeDirectories(t *testing.T) {
+	t.Parallel()
+	home := t.TempDir()
+	at := func(name string) string { return filepath.Join(home, name) }
+	for _, dir := range []string{"shop", "common", "data/images"} {
+		noError(t, os.MkdirAll(at(dir), 0o700))
+	}
+	for _, file := range []string{"shop/app.py", "common/a.py", "data/images/b.py"} {
+		noError(t, os.WriteFile(at(file), nil, 0o600))
+	}
+	for i := range maxLinkedFiles {
+		noError(t, os.Link(at("shop/app.py"), at("data/images/"+strconv.Itoa(i))))
+	}
+	for link, target := range map[string]string{"shop/common": "common", "shop/data": "data", "data/all": "data/images"} {
+		noError(t, os.Symlink(at(target), at(link)))
+	}
+	for project, want := range map[string]string{"shop": "app.py a.py", "data": "b.py"} {
+		var log strings.Builder
+		sources := devSources{root: at(project), log: &log, dataDir: at("absent")}
+		for range 2 {
+			var names []string
+			for _, file := range sources.files() {
+				names = append(names, filepath.Base(file.path))
+			}
+			if got := strings.Join(names, " "); got != want || strings.Count(log.String(), "do not reload") != 1 {
+				t.Errorf("in %s, it watches %q, and says %q", project, got, &log)
 			}
 		}
 	}
