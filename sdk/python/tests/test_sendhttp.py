@@ -15,6 +15,7 @@ from urllib.request import Request
 
 import writ
 from writ._functions import Function
+from writ._sendhttp import Attempt
 
 CALL = {"key": "k", "tenant": "t", "id": "i", "source": {"kind": "k", "id": "i"}, "timeout": 60e6, "message": {}}
 ANSWERS = {
@@ -115,16 +116,33 @@ class SendHttpTest(unittest.TestCase):
             self.send()
         self.assertEqual((len(first), len(self.seen)), (1, 1))
 
-    @unittest.skipUnless(shutil.which("openssl"), "openssl is not installed")
+    def serve_tls(self, dir):
+        """Writes the certificates "right" and "wrong", and serves with the first."""
+        if not shutil.which("openssl"):
+            self.skipTest("openssl is not installed")
+        for name in ("right", "wrong"):
+            command = f"openssl req -x509 -newkey ed25519 -nodes -subj /CN={name} -out {name} -keyout {name}.key"
+            command += " -addext subjectAltName=IP:127.0.0.1"
+            subprocess.run(command.split(), cwd=dir, check=True, capture_output=True)
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(f"{dir}/right", f"{dir}/right.key")
+        self.serve(tls)
+
+    def test_concurrent_calls_keep_the_connections_of_shared_contexts(self):
+        with tempfile.TemporaryDirectory() as dir:
+            self.serve_tls(dir)
+            first, second, single = (ssl.create_default_context(cafile=f"{dir}/right") for _ in range(3))
+        with Attempt(repeatable=True):  # another call runs meanwhile
+            for context in (first, first, single, second, first):
+                self.send(context=context)
+        self.assertIs(self.seen[-1], self.seen[0])
+        self.assertIs(self.closed.get(timeout=60), self.seen[2])
+        self.send(context=single)
+        self.assertEqual({self.closed.get(timeout=60) for _ in range(2)}, {self.seen[0], self.seen[3]})
+
     def test_certificates(self):
         with tempfile.TemporaryDirectory() as dir, patch.dict(os.environ, SSL_CERT_FILE=f"{dir}/trusted"):
-            for name in ("right", "wrong"):
-                command = f"openssl req -x509 -newkey ed25519 -nodes -subj /CN={name} -out {name} -keyout {name}.key"
-                command += " -addext subjectAltName=IP:127.0.0.1"
-                subprocess.run(command.split(), cwd=dir, check=True, capture_output=True)
-            tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-            tls.load_cert_chain(f"{dir}/right", f"{dir}/right.key")
-            self.serve(tls)
+            self.serve_tls(dir)
             for name, outcome in [("wrong", "not_yet"), ("right", "reply")] * 2:
                 os.replace(shutil.copy(f"{dir}/{name}", f"{dir}/next"), f"{dir}/trusted")
                 self.assertIn(outcome, self.send())

@@ -9,7 +9,7 @@ import socket
 import ssl
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from http.client import HTTPResponse
 from queue import SimpleQueue
 from typing import NamedTuple
@@ -22,7 +22,8 @@ _SWEEP_PAUSE = 0.02
 
 class Destination(NamedTuple):
     host: str
-    settings: object
+    context: ssl.SSLContext | None = None
+    settings: object = None
     """What else must be equal for two requests to share a connection."""
 
 
@@ -56,7 +57,7 @@ class Response(HTTPResponse):
             release(complete and not self.will_close and self.status >= 200)
 
 
-def take(destination: Destination) -> socket.socket | None:
+def take(destination: Destination, spared: Container[object]) -> socket.socket | None:
     """Returns an open connection. If none fits, it closes the host's others, because the caller will open one."""
     if os.getpid() not in _wakeups:
         wakeups: SimpleQueue[None] = SimpleQueue()
@@ -67,14 +68,15 @@ def take(destination: Destination) -> socket.socket | None:
             if time.monotonic() < expiry and _is_silent(sock):
                 return sock
             sock.close()
-    close_others(destination)
+    close_others(destination, spared)
     return None
 
 
-def close_others(destination: Destination) -> None:
-    """Closes the idle connections to a host that have other settings."""
+def close_others(destination: Destination, spared: Container[object] = ()) -> None:
+    """Closes the idle connections to a host that have other settings, except those of the spared TLS contexts."""
     for sock, (other, _) in _idle.copy().items():
-        if other.host == destination.host and other != destination and _idle.pop(sock, None) is not None:
+        usable = other == destination or other.settings == destination.settings and other.context in spared
+        if other.host == destination.host and not usable and _idle.pop(sock, None) is not None:
             sock.close()
 
 

@@ -22,6 +22,7 @@ from urllib.request import (
     Request,
     build_opener,
 )
+from weakref import WeakKeyDictionary, WeakSet
 
 from . import _keepalive as keepalive
 from ._context import NotYet
@@ -91,6 +92,9 @@ class _Exchange:
 _current: ContextVar[Attempt] = ContextVar("attempt")
 _running: set[Attempt] = set()
 _exchange: ContextVar[_Exchange] = ContextVar("exchange")
+_first_users: WeakKeyDictionary[ssl.SSLContext, Attempt] = WeakKeyDictionary()
+# Several calls have used each of these contexts, so further ones can use its connections.
+_shared_contexts: WeakSet[ssl.SSLContext] = WeakSet()
 
 
 def _own_attempt() -> Attempt | None:
@@ -165,11 +169,13 @@ class _Handler(HTTPHandler, HTTPSHandler):
         attempt = _own_attempt()
         proxied = not req.full_url.startswith(f"{req.type}://{req.host}{req.selector}")
         if not attempt or not attempt.repeatable or proxied or req.has_header("Connection"):
-            keepalive.close_others(keepalive.Destination(req.host, None))
+            keepalive.close_others(keepalive.Destination(req.host))
             return self.do_open(lambda *_, **__: connection, req)
-        settings = context, os.getpid(), time.monotonic() // _MAX_CONNECTION_AGE
+        if context and _first_users.setdefault(context, attempt) is not attempt:
+            _shared_contexts.add(context)
+        settings = os.getpid(), time.monotonic() // _MAX_CONNECTION_AGE
         try:
-            return _send_and_keep(req, connection, keepalive.Destination(req.host, settings))
+            return _send_and_keep(req, connection, keepalive.Destination(req.host, context, settings))
         except BaseException:
             connection.close()
             raise
@@ -178,7 +184,9 @@ class _Handler(HTTPHandler, HTTPSHandler):
 def _send_and_keep(req: Request, connection: _Plain, destination: keepalive.Destination) -> HTTPResponse:
     """Is like urllib's do_open, but takes an idle connection, and leaves it open."""
     exchange = _exchange.get()
-    if idle := keepalive.take(destination):
+    # Concurrent calls with different client certificates would otherwise keep closing each other's connections.
+    spared = _shared_contexts if len(_running) > 1 else ()
+    if idle := keepalive.take(destination, spared):
         connection.sock = idle
         exchange.connected = True
         if idle.gettimeout() != exchange.timeout:
