@@ -129,6 +129,14 @@ class Validators(unittest.TestCase):
                     self.assertEqual(World(app).call(put, "a", unchecked(cls, percent=900, title="R&D")).data, seen)
             self.assertEqual([f"change {dropped}" in str(warning.message) for warning in caught], [True])
 
+    def test_no_call_fails_if_warnings_are_errors(self) -> None:
+        app, put, cls = offers(False)
+        with warnings.catch_warnings(), self.assertLogs("writ") as logs:
+            warnings.simplefilter("error")
+            self.assertEqual(World(app).call(put, "a", unchecked(cls, percent=900)).data, "900 ")
+            self.assertEqual(writ.decode(cls, {"percent": "900"}).percent, 50)
+        self.assertEqual(len(logs.output), 2)
+
     def test_a_timer_keeps_its_values(self) -> None:
         app, put, cls = offers(True)
         world = World(app)

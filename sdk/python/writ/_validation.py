@@ -2,6 +2,7 @@
 
 import copy
 import functools
+import logging
 import warnings
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -226,13 +227,14 @@ def initialized(message: T) -> T:
         _replace_nested(message, lambda _, item: initialized(item))
     if _has_validators(cls):
         values = _arguments(message)
-        stored = copy_containers({name: getattr(message, name) for name in values})
         hidden = shallow_copy(message) if _layout(cls).json else None
+        stored = copy_containers(values if hidden is None else {name: getattr(message, name) for name in values})
         late = {f.name: getattr(message, f.name) for f in attributes(cls) if not f.init}
         initialize(message, values)
         for name, value in late.items():
             object.__setattr__(message, name, value)
-        _restore(hidden, message)
+        if hidden is not None:
+            _restore(hidden, message)
         warn_if_read_differently(stored, message)
     return message
 
@@ -248,9 +250,14 @@ def warn_if_read_differently(stored: dict[str, object], read: object) -> None:
 
 
 def _warn(message: object, occasion: str, text: str) -> None:
-    if (message.__class__, occasion) not in _warned:
-        _warned.add((message.__class__, occasion))
+    """Warns once for each class. If warnings are errors, it logs the text, because that one call must not fail."""
+    if (message.__class__, occasion) in _warned:
+        return
+    _warned.add((message.__class__, occasion))
+    try:
         warnings.warn(text, RuntimeWarning)
+    except RuntimeWarning:
+        logging.getLogger("writ").warning("writ: %s", text)
 
 
 def _first_change(values: dict[str, object], result: object) -> str:

@@ -86,7 +86,7 @@ class JsonFields(unittest.TestCase):
             (Generated, Generated()),
         ]:
             for apply in False, True:
-                with self.subTest(hint=hint), warnings.catch_warnings():
+                with self.subTest(hint=hint), warnings.catch_warnings(), self.assertNoLogs("writ"):
                     warnings.simplefilter("error")
                     cls = holder(hint)
                     self.assertEqual(validated(cls, writ.marshal(cls(data=value)), True, apply).data, value)
@@ -149,7 +149,7 @@ class JsonFields(unittest.TestCase):
             (list[pydantic.Base64Bytes], '["YQ=="]', [b"a"]),
             (pydantic.Base64Str, '"WVE9PQ=="', "YQ=="),
         ]:
-            with self.subTest(hint=hint), warnings.catch_warnings():
+            with self.subTest(hint=hint), warnings.catch_warnings(), self.assertNoLogs("writ"):
                 warnings.simplefilter("error")
                 for apply in False, True:
                     self.assertEqual(validated(holder(hint), wire(text), True, apply).data, value)
