@@ -23,10 +23,10 @@ export function runSchema(validate: (value: unknown) => Verdict, type: Message<o
   let input = copier.message(type, message, [], ""), verdict = validate(input);
   for (let attempts = 1; verdict.issues && attempts < MAX_ATTEMPTS; attempts++) {
     for (const issue of verdict.issues) if (!firstMessages.has(keyOf(pathOf(issue)))) firstMessages.set(keyOf(pathOf(issue)), issue.message);
-    for (const [path] of expectations(verdict.issues.filter((issue) => !isCoerced(issue)))) copier.refuse(path);
+    for (const path of mistyped(verdict.issues)) copier.refuse(path);
     const before = copier.converted.size, other = copier.message(type, message, [], "");
     const next = copier.converted.size > before ? orUndefined(() => validate(other)) : undefined;
-    if (!next) break;
+    if (!next || next.issues?.some(expectsMap)) break;
     [input, verdict] = [other, next];
   }
   if (!verdict.issues) return { input, output: "value" in verdict ? verdict.value : input };
@@ -35,11 +35,26 @@ export function runSchema(validate: (value: unknown) => Verdict, type: Message<o
   throw new Invalid(path.join(".") || type.name, problem || "is not valid");
 }
 
+/** Returns the places in which a schema may want another form of the value. */
+function mistyped(issues: readonly Issue[]): Path[] {
+  const all = [...expectations(issues)];
+  const coerced = new Set(all.filter(([, , issue]) => isCoerced(issue)).map(([path]) => keyOf(path)));
+  return all.filter(([path, , issue]) => !isRule(issue) && !coerced.has(keyOf(path))).map(([path]) => path);
+}
+
 /** Reports whether zod has coerced a missing value, and so would take null for the number or the time 0. */
 function isCoerced(issue: Issue): boolean {
   const { received, code } = issue as { received?: unknown; code?: unknown };
   return code === "invalid_date" || /^(nan|invalid date)$/i.test(String(received));
 }
+
+/** Reports whether an issue comes from a refinement. Its schema has accepted the types, and null could slip through it. */
+function isRule(issue: Issue): boolean {
+  const { code, kind } = issue as { code?: unknown; kind?: unknown };
+  return code === "custom" || kind === "validation";
+}
+
+const expectsMap = (issue: Issue) => /^map$/i.test(String((issue as { expected?: unknown }).expected));
 
 const keyOf = (path: Path) => JSON.stringify(path.map(String));
 

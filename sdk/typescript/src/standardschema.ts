@@ -38,13 +38,13 @@ export function pathOf(issue: Issue | undefined): Path {
   return Array.from(issue?.path ?? [], (part) => String(typeof part === "object" ? part.key : part));
 }
 
-/** Yields the path of each issue, and the type that it expected, if it says so. It includes those within unions. */
-export function* expectations(issues: readonly Issue[], outer: Path = []): Generator<[Path, string]> {
+/** Yields each issue with its path, and the type that it expected, if it says so. It includes those within unions. */
+export function* expectations(issues: readonly Issue[], outer: Path = []): Generator<[Path, string, Issue]> {
   for (const issue of issues) {
     // zod 4, zod 3 and valibot each have a name for the issues of a union's options.
     const { expected, errors, unionErrors, issues: inner } = issue as { expected?: unknown; errors?: Issue[][]; unionErrors?: Verdict[]; issues?: Issue[] };
     const path = [...outer, ...pathOf(issue)];
-    yield [path, String(expected).toLowerCase()];
+    yield [path, String(expected).toLowerCase(), issue];
     yield* expectations(Array.isArray(errors) ? errors.flat() : Array.isArray(inner) ? inner : [], path);
     yield* expectations(unionErrors?.flatMap((error) => error.issues ?? []) ?? [], outer);
   }

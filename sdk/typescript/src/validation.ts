@@ -61,7 +61,8 @@ export class Validator<M extends object> {
   }
 
   private corrections(message: M, run: Run): Corrections {
-    return correctionsOf(this.type, message, run, (list) => (this.applies ? this.rerun(message, list) : undefined));
+    const rotate = (list: string) => (this.applies ? this.rerun(message, list) : undefined);
+    return orUndefined(() => correctionsOf(this.type, message, run, rotate)) ?? { changes: [], misfits: [[]] }; // a result's getter can throw
   }
 
   private rerun(message: M, rotatedList?: string): Run | undefined {
@@ -77,6 +78,7 @@ export class Validator<M extends object> {
     }
     const again = this.corrections(once, run), paths = [...again.misfits, ...again.changes.map(({ path }) => path)];
     const prefixes = (path: readonly unknown[]) => path.map((_, i) => JSON.stringify(path.slice(0, i + 1)));
+    if (paths.some((path) => path.length === 0)) return [];
     const changed = new Set(paths.map((path) => JSON.stringify(path))), around = new Set(paths.flatMap(prefixes));
     return changes.filter(({ path }) => !around.has(JSON.stringify(path)) && !prefixes(path).some((prefix) => changed.has(prefix)));
   }

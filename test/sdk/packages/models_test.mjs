@@ -120,6 +120,11 @@ test("results apply field by field, and the rest warn once", () => {
   deepEqual(warnings, []);
 });
 
+test("a result that cannot be read only causes a warning", () => {
+  const schema = z.unknown().transform(() => Object.defineProperty({}, "n", { get: () => JSON.parse("") }));
+  for (const apply of [true, false]) deepEqual([seen({ n: int(1) }, schema, { n: 1 }, apply), warnings.length], [{ n: 1 }, 1]);
+});
+
 test("the elements of a rearranged list are not mixed", () => {
   const fields = { list: nested(1, Line).repeated() }, list = [{ percent: 900, title: "a" }, { percent: 1, title: "b" }];
   const sorted = (line) => z.object({ list: z.array(line).transform((all) => all.sort((a, b) => a.percent - b.percent)) });
@@ -135,8 +140,20 @@ test("a schema gets nulls and plain objects where it needs them", () => {
   for (const apply of [true, false]) deepEqual([seen(fields, z.union([z.null(), schema]), sent, apply), warnings], [sent, []]);
   throws(() => seen(fields, schema, { c: new Map([["k", ""]]) }), /INVALID.*c\.k/);
   throws(() => seen(fields, z.object({ a: text }), {}), /INVALID.*received undefined/);
-  for (const a of [z.coerce.number(), z.coerce.date()]) throws(() => seen(fields, z.object({ a }), {}, false), /INVALID/);
+  for (const a of [z.coerce.number(), z.coerce.date(), z.union([z.literal("auto"), z.coerce.number()])]) throws(() => seen(fields, z.object({ a }), {}, false), /INVALID/);
   deepEqual(seen(fields, v.object({ a: v.nullable(v.string()), c: v.record(v.string(), v.string()) }), sent), sent);
+});
+
+test("another form of the input neither hides a problem nor evades a rule", () => {
+  const fields = { a: str(1).optional(), d: str(2).byString() }, text = z.string(), d = new Map([["k", ""]]);
+  for (const schema of [z.object({ d: z.map(text, text.min(1)) }), z.object({ d: z.map(text, z.enum(["x"])) }), v.object({ d: v.map(v.string(), v.literal("x")) })]) {
+    throws(() => seen(fields, schema, { d }, false), /INVALID.*d\.k/);
+  }
+  const given = ({ a }) => a !== undefined;
+  for (const schema of [
+    z.object({ a: text.nullish() }).refine(given, { path: ["a"], message: "give it" }),
+    v.pipe(v.object({ a: v.nullish(v.string()) }), v.forward(v.check(given, "give it"), ["a"])),
+  ]) throws(() => seen(fields, schema, {}, false), /INVALID.*give it/);
 });
 
 test("steps get the approved command, and an undo its own values", async () => {
