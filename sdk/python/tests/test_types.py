@@ -24,6 +24,13 @@ class Price:
 
 
 class Types(unittest.TestCase):
+    def test_messages_share_no_zeros(self):
+        inner = holder(Annotated[list[int], 1])
+        for hint in Annotated[list[int], 1], Annotated[dict[str, int], 1], Annotated[inner, 1, writ.Required]:
+            cls = holder(hint)
+            (first,), (second,) = (vars(writ.unmarshal(cls, b"")).values() for _ in range(2))
+            self.assertIsNot(first, second)
+
     @unittest.skipIf(sys.version_info < (3, 11), "Python 3.10 reads fewer dates")
     def test_spellings_are_read_as_on_a_node(self):
         spellings = json.loads((Path(__file__).parents[2] / "testdata/spellings.json").read_bytes())

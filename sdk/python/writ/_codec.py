@@ -5,9 +5,9 @@ import math
 import struct
 from collections.abc import Iterator
 from datetime import datetime, timedelta, timezone
-from typing import TypeVar, cast
+from typing import NamedTuple, TypeVar, cast
 
-from ._classes import build, keeps_extras
+from ._classes import build, is_record, keeps_extras
 from ._jsonfield import JsonField, Original, Use, check_keys, kept_text, step
 from ._jsontext import JsonError
 from ._schema import INTEGERS, Field, Type, fields
@@ -294,13 +294,14 @@ def _message(cls: type, data: bytes, earlier: object, depth: int, use: Use) -> o
     """Decodes a message. If it has occurred before, the two are merged."""
     if depth > MAX_DEPTH:
         raise ValueError(f"the message is nested more than {MAX_DEPTH} deep")
-    known = fields(cls)
+    known, zeros, mutable, json_fields = _plan(cls)
     if earlier.__class__ is cls:
-        values, unknown = {f.name: getattr(earlier, f.name) for f in known.values()}, [_unknown_fields(earlier)]
+        values = {f.name: json_text(earlier, f) if f.json else getattr(earlier, f.name) for f in known.values()}
+        unknown = [_unknown_fields(earlier)]
     else:
-        values, unknown = {f.name: None if f.json else f.zero() for f in known.values()}, []
-    if json_fields := _json_fields(cls):
-        values.update({f.name: json_text(earlier, f) for f in json_fields if earlier.__class__ is cls})
+        values, unknown = zeros.copy(), []
+        for own in mutable:
+            values[own.name] = own.zero()
     for number, wire, raw, start, end in _records(data):
         field = known.get(number)
         try:
@@ -335,15 +336,27 @@ def _message(cls: type, data: bytes, earlier: object, depth: int, use: Use) -> o
     return assemble(cls, values, use)
 
 
+class _Plan(NamedTuple):
+    """What decoding needs to know about a class."""
+
+    known: dict[int, Field]
+    zeros: dict[str, object]
+    mutable: list[Field]  # each message needs its own zeros of these
+    json: list[Field]
+
+
 @functools.cache
-def _json_fields(cls: type) -> list[Field]:
-    return [field for field in fields(cls).values() if field.json]
+def _plan(cls: type) -> _Plan:
+    known = fields(cls)
+    zeros = {f.name: None if f.json else f.zero() for f in known.values()}
+    mutable = [f for f in known.values() if f.shape in ("repeated", "map") or is_record(zeros[f.name].__class__)]
+    return _Plan(known, zeros, mutable, [f for f in known.values() if f.json])
 
 
 def assemble(cls: type, values: dict[str, object], use: Use) -> object:
     """Builds a message from values in which each JSON field is still a text, or None."""
     originals: dict[str, Original] = {}
-    for field in _json_fields(cls):
+    for field in _plan(cls).json:
         json, text = cast(JsonField, field.json), values[field.name]
         try:
             values[field.name], original = json.read(str(text), use, field.required) if text else (json.absent(), None)

@@ -137,11 +137,12 @@ def _decode(hint: object, value: Json, path: str, owner: type = object) -> objec
 
 
 def _decode_fields(cls: type, message: dict[str, Json], path: str) -> object:
-    if _numbered(cls) and (not is_revalidated(cls) or any(_lacks_plain_mapping(f) for f in fields(cls).values())):
+    numbered = _numbered(cls)
+    if numbered and (not is_revalidated(cls) or any(_lacks_plain_mapping(f) for f in fields(cls).values())):
         return _numbered_from_json(cls, message, path)
-    if _numbered(cls) and is_pydantic(cls) and obstacle(cls):
+    if numbered and is_pydantic(cls) and obstacle(cls):
         return _numbered_from_json(cls, message, path)
-    required = {f.name: f for f in fields(cls).values() if f.required} if _numbered(cls) else {}
+    required = {f.name: f for f in fields(cls).values() if f.required} if numbered else {}
     values = {}
     for field in attributes(cls):
         if field.name in required and message.get(field.name) is None:  # it was stored before it was required
@@ -149,7 +150,7 @@ def _decode_fields(cls: type, message: dict[str, Json], path: str) -> object:
         elif field.name in message or not field.default:
             values[field.name] = _decode(field.hint, message.get(field.name), f"{path}.{field.name}", cls)
     late = {f.name: values.pop(f.name) for f in attributes(cls) if not f.init and f.name in values}
-    stored = copy_containers(values) if declares_validators(cls) and _numbered(cls) else None
+    stored = copy_containers(values) if numbered and declares_validators(cls) else None
     decoded: object = construct(cls, values)
     for name, value in late.items():
         object.__setattr__(decoded, name, value)

@@ -240,7 +240,7 @@ class Reader {
 
   /** Reads a field's number and wire type. */
   tag(): [number, number] {
-    const tag = Number(this.varint());
+    const tag = this.number();
     if (tag < 8 || tag >= 2 ** 32) throw new RangeError("the message has an invalid field number");
     return [tag >>> 3, tag & 7];
   }
@@ -248,9 +248,17 @@ class Reader {
   raw(wire: number): bigint | Uint8Array {
     if (wire === VARINT) return this.varint();
     if (wire !== LENGTH && wire !== FIXED32 && wire !== FIXED64) throw new RangeError(`the message has the unsupported wire type ${wire}`);
-    const size = wire === LENGTH ? Number(this.varint()) : wire === FIXED32 ? 4 : 8;
+    const size = wire === LENGTH ? this.number() : wire === FIXED32 ? 4 : 8;
     if (this.at + size > this.data.length) throw new RangeError("the message is truncated");
     return this.data.subarray(this.at, (this.at += size));
+  }
+
+  /** Reads a tag or a length. Most have one byte, and need no bigint, which is slow. */
+  private number(): number {
+    const first = this.data[this.at];
+    if (first === undefined || first > 0x7f) return Number(this.varint());
+    this.at++;
+    return first;
   }
 
   private varint(): bigint {

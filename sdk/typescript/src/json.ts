@@ -1,5 +1,5 @@
 import { readJson, unmarshal } from "./codec.js";
-import { JsonError, isInteger, isRounded, parse, stringify } from "./jsontext.js";
+import { JsonError, LONG_INTEGER, isInteger, isRounded, parse, stringify } from "./jsontext.js";
 import { type Given, type Message, type ValueType, jsonOf } from "./schema.js";
 import { readText } from "./text.js";
 import { fieldOf, inheritedGetters, isBytes, isDate, isMap, isSet } from "./values.js";
@@ -67,7 +67,7 @@ export function isObject(value: unknown): value is JsonObject {
 /** Parses a JSON object, and returns undefined for any other text. An integer that a number would round becomes a bigint. */
 export function parseObject(text: string): JsonObject | undefined {
   try {
-    const value = parse(text, (digits) => (isInteger(digits) && isRounded(digits) ? BigInt(digits) : Number(digits)));
+    const value = parse(text, (digits) => (isInteger(digits) && isRounded(digits) ? BigInt(digits) : Number(digits)), LONG_INTEGER);
     return isObject(value) ? value : undefined;
   } catch {
     return undefined;

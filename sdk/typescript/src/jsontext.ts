@@ -29,14 +29,17 @@ export class Digits {
   constructor(readonly text: string) {}
 }
 
+/** Finds a number with many digits or an exponent. */
 const LONG_NUMBER = /(?:^|[:,[])\s*-?(?:[\d.]{16}|[\d.]+[eE])/;
+/** Finds an integer with many digits in an object or array. */
+export const LONG_INTEGER = /[:,[]\s*-?\d{16,}\s*[,\]}]/;
 /** Finds a key with an escape. The JSON.parse of Node.js 26.10 can mistake it for a key of an earlier text. */
 const ESCAPED_KEY = /\\.[^"\\]*"\s*:/;
 
-/** Is like JSON.parse, but lets a function convert each number, if any has many digits or an exponent. */
-export function parse(text: string, convert: (digits: string) => unknown): unknown {
+/** Is like JSON.parse, but lets a function convert each number, if a pattern finds one that needs it. That is much slower. */
+export function parse(text: string, convert: (digits: string) => unknown, needed = LONG_NUMBER): unknown {
   const value: unknown = JSON.parse(text);
-  return LONG_NUMBER.test(text) || ESCAPED_KEY.test(text) ? parseNumbers(text, convert) : value;
+  return needed.test(text) || ESCAPED_KEY.test(text) ? parseNumbers(text, convert) : value;
 }
 
 /** Parses a valid text, and lets a function convert each number. JSON.parse gets indexes in place of numbers and strings. */

@@ -15,6 +15,12 @@ test("values come back", () => {
   equal(decode(Doc, parseObject('{"data":[9007199254740993,9007199254740994]}')).data.map(BigInt), [9007199254740993n, 9007199254740994n]);
 });
 
+test("a response with fractions is parsed once", (t) => {
+  const parse = t.mock.method(JSON, "parse");
+  equal(parseObject('{"a":[0.30000000000000004,1e-7,1234567890123456.5],"b":"id:1e5"}').a[0], 0.1 + 0.2);
+  equal(parse.mock.callCount(), 1);
+});
+
 test("only a change rewrites the text", () => {
   const text = '{ "b": 1.50, "a": [] }', doc = read(text);
   equal([textOf(doc), doc], [text, { data: { b: 1.5, a: [] } }]);
