@@ -8,7 +8,7 @@ from datetime import datetime, timedelta, timezone
 from typing import NamedTuple, TypeVar, cast
 
 from ._classes import build, is_record, keeps_extras
-from ._jsonfield import JsonField, Original, Use, check_keys, kept_text, step
+from ._jsonfield import JsonField, Original, Use, check_keys, step
 from ._jsontext import JsonError
 from ._schema import INTEGERS, Field, Type, fields
 
@@ -106,7 +106,7 @@ def _check_replacement(cls: type, old: bytes, new: bytes, path: str = "") -> Non
         name = f"{path or cls.__name__}.{field.name}"
         if field.json:
             read = [r.original for r in step.lossy or () if r.field is field.json]
-            lost = [o for o in read if o.text == before.decode() and kept_text(o) != after.decode()]
+            lost = [o for o in read if o.text == before.decode() and o.kept != after.decode()]
             try:
                 check_keys(lost, after.decode())
             except JsonError as error:

@@ -7,9 +7,9 @@ from contextlib import suppress
 from typing import Literal, NamedTuple
 
 from ._classes import Default
-from ._jsontext import JsonError, Loss, Path, check_limits, losses, numbers, parse, render, with_defaults
+from ._jsontext import JsonError, Loss, Path, check_limits, losses, numbers, owner, parse, render, with_generated
 from ._jsontypes import converter
-from ._values import containers, difference
+from ._values import containers, difference, non_finite
 
 Use = Literal["stored", "received", "input"]
 """Why a message is read. Only a stored one keeps the keys that its model drops. A caller can correct its input."""
@@ -17,11 +17,15 @@ Use = Literal["stored", "received", "input"]
 _CLEARED = (None, "null", "[]")
 _ROUNDED = "is a number that would be rounded: write it as a string, or with fewer digits"
 
+# Each key that may have been renamed costs another validation.
+_MAX_RENAMED = 32
+
 
 class Original(NamedTuple):
     """A stored text that differs from the text of its value."""
 
     text: str
+    kept: str  # the same with the defaults that reading has generated
     rewritten: str
     lost_key: Path | None = None
     rounded: frozenset[float] = frozenset()
@@ -91,13 +95,17 @@ class JsonField:
         if rewritten == text:
             return value, None
         given, read = parse(text), parse(rewritten)
-        step.generated |= with_defaults(given, read) != given
+        completed = with_generated(given, read, self._converter.constants)
+        kept = text if completed == given else render(completed)
+        step.generated |= kept != text
         lost = list(losses(given, read))
         rounded = {loss.rounded: loss.path for loss in lost if loss.rounded is not None}
         if rounded and use == "input":
             raise JsonError(next(iter(rounded.values())), _ROUNDED)
-        lost_key = next((loss.path for loss in lost if use == "stored" and self._must_keep(loss)), None)
-        original = Original(text, rewritten, lost_key, frozenset(rounded))
+        if use == "input":
+            self._check_finite(value)
+        lost_key = self._unknown_key(text, read, lost) if use == "stored" else None
+        original = Original(text, kept, rewritten, lost_key, frozenset(rounded))
         if (lost_key or rounded) and step.lossy is not None:
             step.lossy.append(Reading(self, containers(value) if use == "stored" else {}, original))
         return value, original if use == "stored" else None
@@ -110,6 +118,39 @@ class JsonField:
             if rewritten != text:
                 return self._converter.dump(value)
         return rewritten
+
+    def _check_finite(self, value: object) -> None:
+        """Refuses a float that the model has read from a string such as "NaN", and that it could not write."""
+        for path in non_finite(value):
+            try:
+                return check_limits(self._converter.dump(value))
+            except JsonError:
+                raise JsonError(path, "must be a finite number") from None
+
+    def _unknown_key(self, text: str, read: object, lost: list[Loss]) -> Path | None:
+        """Returns the first dropped key that the model has not renamed, and that may not be removed."""
+        renamed: set[tuple[str | int, ...]] = set()
+        for loss in filter(self._must_keep, lost):
+            names = [name for name, item in owner(read, loss.path).items() if item == loss.dropped]
+            if (loss.path[-1], *names) in renamed:
+                continue
+            if not names or len(renamed) == _MAX_RENAMED or not self._is_renamed(text, loss, names):
+                return loss.path
+            renamed.add((loss.path[-1], *names))
+        return None
+
+    def _is_renamed(self, text: str, loss: Loss, names: list[str | int]) -> bool:
+        """Reports whether a new key has its value from a dropped one. A default may only happen to be equal."""
+        probe = parse(text)
+        given = owner(probe, loss.path)
+        if not (added := [name for name in names if name not in given]):
+            return False
+        given[loss.path[-1]] = "another value"
+        try:
+            read = owner(parse(self._converter.draft(self._converter.load(render(probe)))), loss.path)
+        except Exception:  # the model has looked at the key
+            return True
+        return any(read.get(name, loss.dropped) != loss.dropped for name in added)
 
     def _must_keep(self, loss: Loss) -> bool:
         patterns = (pattern for pattern in self._removed if len(pattern) == len(loss.path))
@@ -127,9 +168,9 @@ class JsonField:
         ]
         replaced = originals if step.storing or step.lossy is None else []
         for candidate in originals:
-            if text := self._unchanged(value, candidate):
-                check_keys([other for other in replaced if other.text != candidate.text], text)
-                return text
+            if self._is_unchanged(value, candidate):
+                check_keys([other for other in replaced if other.text != candidate.text], candidate.kept)
+                return candidate.kept
         if value is None and self.absent() is None:
             return None
         text = self._converter.dump(value)
@@ -141,21 +182,12 @@ class JsonField:
                     raise JsonError(path, _ROUNDED)
         return text
 
-    def _unchanged(self, value: object, original: Original) -> str | None:
-        """Returns the text to keep, if a value is still the one that was read."""
+    def _is_unchanged(self, value: object, original: Original) -> bool:
+        """Reports whether a value is still the one that was read."""
         if self._rewrite(value, original.rewritten) == original.rewritten:
-            text = kept_text(original)
             with suppress(JsonError):
-                if difference(value, self._converter.load(text)) is None:
-                    return text
-        return None
-
-
-def kept_text(original: Original) -> str:
-    """Returns the stored text, with the defaults that reading has generated."""
-    given = parse(original.text)
-    completed = with_defaults(given, parse(original.rewritten))
-    return original.text if completed == given else render(completed)
+                return difference(value, self._converter.load(original.kept)) is None
+        return False
 
 
 def check_keys(originals: Sequence[Original], text: str | None) -> None:

@@ -2,7 +2,7 @@
 
 import json
 import math
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from contextlib import suppress
 from decimal import Decimal
 from typing import NamedTuple
@@ -107,16 +107,29 @@ def numbers(tree: object, path: Path = ()) -> Iterator[tuple[Path, float]]:
             yield from numbers(tree[key], (*path, key))
 
 
-def with_defaults(given: object, read: object) -> object:
-    """Returns a tree with the keys that reading has added, except those whose values are empty or have only moved."""
-    return _with_added(given, read, {render(loss.dropped) for loss in losses(given, read)})
+def with_generated(given: object, read: object, constants: Container[tuple[str, str]]) -> object:
+    """Returns a tree with the keys that reading has added, unless their values are empty, constant or only moved."""
+    moved = {render(loss.dropped) for loss in losses(given, read)}
+
+    def is_generated(key: str, item: object) -> bool:
+        return bool(item) and item != Number("0") and render(item) not in moved and (key, render(item)) not in constants
+
+    def complete(given: object, read: object) -> object:
+        if isinstance(given, dict) and isinstance(read, dict):
+            added = {key: item for key, item in read.items() if key not in given and is_generated(key, item)}
+            return {key: complete(item, read.get(key)) for key, item in given.items()} | added
+        if isinstance(given, list) and isinstance(read, list) and len(given) == len(read):
+            return list(map(complete, given, read))
+        return given
+
+    return complete(given, read)
 
 
-def _with_added(given: object, read: object, moved: set[str]) -> object:
-    if isinstance(given, dict) and isinstance(read, dict):
-        added = {key: item for key, item in read.items() if key not in given and item and item != Number("0")}
-        defaults = {key: item for key, item in added.items() if render(item) not in moved}
-        return {key: _with_added(item, read.get(key), moved) for key, item in given.items()} | defaults
-    if isinstance(given, list) and isinstance(read, list) and len(given) == len(read):
-        return [_with_added(item, read_item, moved) for item, read_item in zip(given, read)]
-    return given
+def owner(tree: object, path: Path) -> dict[str | int, object]:
+    """Returns the object that has the last key of a path, or an empty one."""
+    for key in path[:-1]:
+        if isinstance(tree, list) and isinstance(key, int) and key < len(tree):
+            tree = tree[key]
+        else:
+            tree = tree.get(key) if isinstance(tree, dict) else None
+    return tree if isinstance(tree, dict) else {}

@@ -18,6 +18,8 @@ _UNIONS = (Union, types.UnionType)
 
 
 class Converter(Protocol):
+    constants: set[tuple[str, str]]  # the keys whose defaults never change, each with the text of its default
+
     def load(self, text: str) -> object:
         """Returns the value of a text, or raises JsonError."""
 
@@ -63,6 +65,7 @@ def _is_plain(hint: object) -> bool:
 class _Plain:
     def __init__(self, hint: object) -> None:
         self._hint = hint
+        self.constants: set[tuple[str, str]] = set()
 
     def load(self, text: str) -> object:
         try:
@@ -138,7 +141,9 @@ class _Pydantic:
                 self._adapter.validate_json("")  # completes a deferred schema
         except Exception as error:
             raise TypeError(f"pydantic cannot serialize {hint}: {error}") from None
-        used = _schema_types(self._adapter.core_schema)
+        schemas = _schemas(self._adapter.core_schema)
+        used = {str(schema["type"]) for schema in schemas}
+        self.constants = {constant for schema in schemas for constant in _constants(schema)}
         self._has_sets = not used.isdisjoint(("set", "frozenset"))
         self._has_iterables = "generator" in used
         self._has_decoders = any(name == "json" or name.startswith("function-") for name in used)
@@ -194,17 +199,30 @@ class _Pydantic:
         return text
 
 
-def _schema_types(schema: Mapping[str, object]) -> set[str]:
-    """Returns the types that occur in a core schema of pydantic."""
-    found, seen = set(), set()
+def _schemas(schema: Mapping[str, object]) -> list[Mapping[str, object]]:
+    """Returns a core schema of pydantic, and all those within it."""
+    found: list[Mapping[str, object]] = []
+    seen = set()
     waiting: list[object] = [dict(schema)]
     for part in waiting:
         if isinstance(part, (dict, list, tuple)) and id(part) not in seen:
             seen.add(id(part))
             waiting += parts(part).values()
             if isinstance(part, dict) and isinstance(part.get("type"), str):
-                found.add(part["type"])
+                found.append(part)
     return found
+
+
+def _constants(schema: Mapping[str, object]) -> Iterator[tuple[str, str]]:
+    """Yields the name and the alias of each field that has a default without a factory, with that default's text."""
+    if schema["type"] not in ("model-fields", "dataclass-args", "typed-dict"):
+        return
+    for name, field in parts(schema.get("fields")).items():
+        keys = parts(field).get("name", name), parts(field).get("serialization_alias", name)
+        with suppress(KeyError, ValueError, TypeError):
+            default = parts(parts(field)["schema"])["default"]
+            text = render(parse(importlib.import_module("pydantic_core").to_json(default).decode()))
+            yield from ((str(key), text) for key in keys)
 
 
 def _unserializable(value: object, path: Path = ()) -> Path:

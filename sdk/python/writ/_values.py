@@ -1,9 +1,10 @@
 """Walks and compares the values of an app: containers, dataclasses, models and scalars."""
 
 import copy
+import math
 import types
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from ._classes import is_model, is_record, names
 from ._jsontext import Path
@@ -47,7 +48,7 @@ def difference(a: object, b: object) -> Path | None:
     """Returns the first place in which two values differ. Private attributes do not count."""
     family = _family(a)
     if family is None or family is not _family(b):
-        return None if family is None and (a is b or a == b) else ()
+        return None if family is None and (a is b or a == b or a != a and b != b) else ()  # NaN differs from itself
     first, second = parts(a), parts(b)
     if first.keys() != second.keys():
         return (next(key for key in (*first, *second) if key not in first or key not in second),)
@@ -55,6 +56,14 @@ def difference(a: object, b: object) -> Path | None:
         if (path := difference(item, second[key])) is not None:
             return key, *path
     return None
+
+
+def non_finite(value: object, path: Path = ()) -> Iterator[Path]:
+    """Yields the places of the floats that JSON cannot hold."""
+    if isinstance(value, float) and not math.isfinite(value):
+        yield path
+    for key, item in parts(value).items():
+        yield from non_finite(item, (*path, key))
 
 
 def with_parts(value: object, changes: Mapping[str | int, object]) -> object:

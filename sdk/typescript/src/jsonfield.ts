@@ -1,6 +1,7 @@
 /** Reads and writes a JSON field, and refuses a write that would lose something. */
 import {
-  Digits, JsonError, type Path, ROUNDED, addDefaults, change, changedObject, containers, isEmpty, isInteger, isRounded, lostKeys, parse, parseNumbers, partOf, stringify,
+  Digits, JsonError, type Key, NOT_FINITE, type Path, ROUNDED, addedKeys, change, changedObject, containers, isEmpty, isInteger, isRounded, lostKeys,
+  parse, parseNumbers, partOf, setAt, stringify, textAt,
 } from "./jsontext.js";
 import { type Issue, type StandardSchema, type Verdict, expectations, pathOf, validatorOf } from "./standardschema.js";
 import { copyOf, orUndefined } from "./values.js";
@@ -32,10 +33,19 @@ export const step: {
 } = {};
 
 const CHANGED = "would come back changed: give the value as its schema reads it";
+/** Finds a year, a time of day or a Unix time. Such a default can be the same in many readings, and differ later. */
+const TIME = /20\d\d|\d:\d\d|\d{9}/;
+/** How often a default must repeat to count as a constant, because it may be a random choice between few values. */
+const REPEATS = 20;
+const MAX_CONSTANTS = 1000;
+/** Each key that may have been renamed costs another validation. */
+const MAX_RENAMED = 32;
 
 export class JsonField {
   private hasDefault = true; // until the schema has shown that it has none
   private readonly validate: (value: unknown) => Verdict;
+  /** The names of the keys whose defaults have repeated often enough. */
+  private readonly constants = new Set<unknown>();
 
   constructor(number: number, private readonly schema: StandardSchema | undefined, private readonly removed: readonly string[] = []) {
     this.validate = schema === undefined ? (value) => ({ value }) : validatorOf(schema, `the JSON field ${number}`);
@@ -62,16 +72,53 @@ export class JsonField {
       return { value: this.absent() }; // as for any other field
     }
     if (use === "input" && rounded.length > 0) stringify(value, new Set(rounded)); // it throws if the value has one of them
-    const rewritten = orUndefined(() => stringify(value));
+    const rewritten = rewrite(value, text, use);
     if (rewritten === text) return { value };
     value = copyOf(value); // it may have a default, which entities must not share
-    const tree = parseNumbers(text, (digits) => new Digits(digits));
-    const lostKey = use === "stored" ? [...lostKeys(tree, value)].find((path) => !this.isRemoved(path)) : undefined;
-    const completed = rewritten !== undefined && addDefaults(tree, value);
-    const original = { text, kept: completed ? stringify(tree) : text, rewritten, lostKey, rounded };
-    step.generated ||= completed;
+    const tree = treeOf(text), added = rewritten === undefined ? [] : [...addedKeys(tree, value)];
+    const lost = Array.from(lostKeys(tree, value), (path) => ({ path, text: textAt(tree, path) ?? "" }));
+    const lostKey = use === "stored" ? this.unknownKey(text, lost, added) : undefined;
+    const moved = new Set(lost.map((key) => key.text)), defaults = added.filter((key) => !isEmpty(key.text) && !moved.has(key.text));
+    const generated = use === "stored" ? this.generated(text, defaults) : defaults;
+    for (const { path } of generated) setAt(tree, path, path.reduce(partOf, value));
+    const original = { text, kept: generated.length > 0 ? stringify(tree) : text, rewritten, lostKey, rounded };
+    step.generated ||= generated.length > 0;
     if (lostKey || rounded.length > 0) step.lossy?.push({ field: this, containers: use === "stored" ? containers(value) : [], original });
     return use === "stored" ? { value, original } : { value };
+  }
+
+  /** Returns the defaults that another reading may not repeat. A schema does not tell them from constants. */
+  private generated(text: string, defaults: readonly Key[]): Key[] {
+    const readings: unknown[] = [];
+    const repeats = (key: Key, n: number) => textAt((readings[n] ??= orUndefined(() => this.load(text))), key.path) === key.text;
+    return defaults.filter((key) => {
+      if (TIME.test(key.text)) return true;
+      for (let n = this.constants.has(nameOf(key)) ? 1 : REPEATS; n > 0; n--) if (!repeats(key, n)) return true;
+      if (this.constants.size < MAX_CONSTANTS) this.constants.add(nameOf(key));
+      return false;
+    });
+  }
+
+  /** Returns the first dropped key that the schema has not renamed, and that may not be removed. */
+  private unknownKey(text: string, lost: readonly Key[], added: readonly Key[]): Path | undefined {
+    const placeOf = (key: Key) => JSON.stringify([key.path.slice(0, -1), key.text]);
+    const equals = new Map(lost.map((key) => [placeOf(key), [] as Key[]])), renamed = new Set<string>();
+    for (const key of added) equals.get(placeOf(key))?.push(key);
+    for (const key of lost.filter(({ path }) => !this.isRemoved(path))) {
+      const targets = equals.get(placeOf(key)) ?? [], names = JSON.stringify([key, ...targets].map(nameOf));
+      if (renamed.has(names)) continue;
+      if (targets.length === 0 || renamed.size === MAX_RENAMED || !this.isRenamed(text, key, targets)) return key.path;
+      renamed.add(names);
+    }
+    return undefined;
+  }
+
+  /** Reports whether a new key has its value from a dropped one. A default may only happen to be equal. */
+  private isRenamed(text: string, key: Key, targets: readonly Key[]): boolean {
+    const probe = treeOf(text);
+    setAt(probe, key.path, "another value");
+    const read = orUndefined(() => this.load(stringify(probe)));
+    return targets.some(({ path }) => textAt(read, path) !== key.text);
   }
 
   write(value: unknown, own: Original | undefined, use: Use): string {
@@ -140,6 +187,20 @@ export class JsonField {
   }
 }
 
+const treeOf = (text: string) => parseNumbers(text, (digits) => new Digits(digits));
+const nameOf = ({ path }: Key) => path[path.length - 1];
+
+/** Returns the text of a value that was just read, if it has one. It refuses input that was read as NaN or Infinity. */
+function rewrite(value: unknown, text: string, use: Use): string | undefined {
+  try {
+    return stringify(value);
+  } catch (error) {
+    const isNotFinite = error instanceof JsonError && error.problem === NOT_FINITE;
+    if (isNotFinite && use === "input" && textAt(treeOf(text), error.path) !== undefined) throw error;
+    return undefined;
+  }
+}
+
 /** Parses a text. An integer beyond 2⁵³ becomes a bigint. The numbers that are not exact are added to a list. */
 function parseExact(text: string, rounded: number[] = []): unknown {
   try {
@@ -159,7 +220,7 @@ function convertExpected(root: unknown[], issues: readonly Issue[]): boolean {
   for (const [path, expected] of expectations(issues, [0])) {
     const value = converted(path.reduce<unknown>(partOf, root), expected);
     if (value === undefined) continue;
-    Object.defineProperty(path.slice(0, -1).reduce<unknown>(partOf, root), path[path.length - 1] ?? 0, { value });
+    setAt(root, path, value);
     any = true;
   }
   return any;

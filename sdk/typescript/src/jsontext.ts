@@ -1,5 +1,5 @@
 /** Reads, writes and compares JSON texts without changing their numbers. */
-import { isBytes, isDate, isMap, isPlain, isSet } from "./values.js";
+import { isBytes, isDate, isMap, isPlain, isSet, orUndefined } from "./values.js";
 
 const MAX_BYTES = 4 << 20;
 const MAX_DEPTH = 64;
@@ -98,7 +98,7 @@ export function stringify(value: unknown, rounded?: ReadonlySet<number>): string
     }
     if (typeof item === "number") {
       if (rounded?.has(item)) throw refusal(ROUNDED);
-      if (!Number.isFinite(item)) throw refusal(`is ${item}, which JSON cannot hold`);
+      if (!Number.isFinite(item)) throw refusal(NOT_FINITE);
       return Math.abs(item) > Number.MAX_SAFE_INTEGER ? item.toExponential() : String(item); // plain digits are read as a bigint
     }
     if (item instanceof Digits) return item.text;
@@ -114,6 +114,7 @@ export function stringify(value: unknown, rounded?: ReadonlySet<number>): string
 }
 
 export const ROUNDED = "is a number that would be rounded: write it as a string, or with fewer digits";
+export const NOT_FINITE = "must be a finite number";
 
 const tagOf = (value: unknown) => Object.prototype.toString.call(value).slice(8, -1);
 const describe = (value: unknown) => (value === undefined ? "undefined" : `a ${tagOf(value)}`);
@@ -165,24 +166,27 @@ export function* lostKeys(given: unknown, read: unknown, path: Path = []): Gener
   }
 }
 
-/** Adds the keys that reading has added, except those whose values are empty or have only moved. It reports whether there were any. */
-export function addDefaults(given: unknown, read: unknown): boolean {
-  const moved = Array.from(lostKeys(given, read), (path) => stringify(path.reduce(partOf, given)));
-  return addKeys(given, read, new Set([...EMPTY_TEXTS, ...moved]));
+/** A key that reading has added or dropped, with the text of its value. */
+export interface Key {
+  readonly path: Path;
+  readonly text: string;
 }
 
-function addKeys(given: unknown, read: unknown, except: ReadonlySet<string>): boolean {
+/** Yields the keys that reading has added. */
+export function* addedKeys(given: unknown, read: unknown, path: Path = []): Generator<Key> {
   const alike = Array.isArray(given) ? Array.isArray(read) && given.length === read.length : isRecord(given) && isRecord(read);
-  let added = false;
   for (const [key, item] of alike ? entriesOf(read) : []) {
-    if (partOf(given, key) !== undefined) {
-      added = addKeys(partOf(given, key), item, except) || added;
-    } else if (!except.has(stringify(item))) {
-      Object.defineProperty(given, key, { value: item, enumerable: true });
-      added = true;
-    }
+    if (partOf(given, key) === undefined) yield { path: [...path, key], text: stringify(item) };
+    else if (typeof item === "object") yield* addedKeys(partOf(given, key), item, [...path, key]);
   }
-  return added;
+}
+
+/** Returns the text of a part, or undefined if it has none. */
+export const textAt = (value: unknown, path: Path) => orUndefined(() => stringify(path.reduce(partOf, value)));
+
+/** Sets a property or an element, whatever its name is. */
+export function setAt(root: unknown, path: Path, value: unknown): void {
+  Object.defineProperty(path.slice(0, -1).reduce(partOf, root), path[path.length - 1] ?? 0, { value, enumerable: true });
 }
 
 export const isEmpty = (text: string) => EMPTY_TEXTS.includes(text);

@@ -39,6 +39,7 @@ test("the schema judges input", () => {
   throws(() => seen(fields, undefined, { inner: { data: { n: [1, "a"] } } }), /INVALID.*inner\.data\.n\.1/);
   throws(() => seen(fields, undefined, { inner: { data: { n: [9007199254740993n] } } }), /INVALID.*n\.0.*rounded/);
   throws(() => seen({ data: json(1, z.coerce.number()) }, undefined, { data: 9007199254740993n }), /INVALID.*rounded/);
+  throws(() => seen({ data: json(1, z.array(z.unknown().transform(Number))) }, undefined, { data: ["NaN"] }), /INVALID.*data\.0.*finite/);
   throws(() => seen({ data: json(1).required() }, undefined, {}), /INVALID.*data.*required/);
 });
 
@@ -64,6 +65,30 @@ test("a key that reading renames or moves is no default", () => {
     const type = holder(schema);
     equal(textOf(type, read(type, stored)), stored);
   }
+});
+
+test("a constant default leaves the text unchanged", () => {
+  const constants = { on: z.boolean().default(true), limit: z.number().default(5000), tags: z.array(z.string()).default(["a"]) };
+  const type = holder(z.array(z.object(constants))), value = read(type, "[{ }, {}]");
+  equal(textOf(type, value), "[{ }, {}]");
+  value.data.pop();
+  equal(textOf(type, value), '[{"on":true,"limit":5000,"tags":["a"]}]');
+
+  let draws = 0;
+  const mixed = holder(z.object({ ...constants, group: z.string().default(() => (++draws % 8 ? "a" : "b")), day: z.string().default(() => "2026-01-05") }));
+  equal(textOf(mixed, read(mixed, "{}")), '{"group":"a","day":"2026-01-05"}');
+});
+
+test("a renamed key is known", () => {
+  const person = z.preprocess(({ title, ...rest }) => ({ name: title, ...rest }), z.object({ name: z.string(), way: z.string().default("card") }));
+  const type = holder(z.array(person));
+  const changed = (stored) => {
+    const value = read(type, stored);
+    value.data[0].name = "c";
+    return textOf(type, value);
+  };
+  equal(changed('[{"title":"a"},{"title":"b"}]'), '[{"name":"c","way":"card"},{"name":"b","way":"card"}]');
+  for (const value of ["a", "card"]) throws(() => changed(`[{"title":"a","newer":"${value}"}]`), /data\.0\.newer/);
 });
 
 test("values do not share a default", () => {

@@ -4,6 +4,7 @@ import dataclasses
 import enum
 import html
 import json
+import math
 import unittest
 import uuid
 import warnings
@@ -106,10 +107,18 @@ class JsonFields(unittest.TestCase):
             self.assertRaisesRegex(ValueError, r"Holder\.data\.v:", writ.marshal, holder(model)(data=model(v=value)))
 
     def test_bad_input_has_a_path(self) -> None:
-        for hint, item in (pydantic.PositiveInt, "0"), (float, "9007199254740993"):
+        for hint, item in (pydantic.PositiveInt, "0"), (float, "9007199254740993"), (float, '"NaN"'), (float, '"-inf"'):
             with self.assertRaises(writ.Invalid) as caught:
                 validated(holder(Page[hint]), wire(f'{{"items":[1,{item}]}}'), True)
             self.assertIn("data.items.1", str(caught.exception.result))
+
+    def test_infinity_is_valid_if_it_can_be_stored(self) -> None:
+        class Limits(BaseModel, ser_json_inf_nan="strings"):
+            low: float
+            high: float = math.inf
+
+        for low, stored in ('"nan"', '"NaN"'), ("1", "1.0"):
+            self.assertEqual(text_of(validated(holder(Limits), wire(f'{{"low":{low}}}'), True)), f'{{"low":{stored}}}')
 
     def test_omitted_fields_stay_unset(self) -> None:
         cls = holder(Profile)
@@ -142,6 +151,30 @@ class JsonFields(unittest.TestCase):
         by_city = Annotated[list[Profile], AfterValidator(lambda found: sorted(found, key=lambda p: p.city or ""))]
         for hint, stored in (Renamed, '{"first_name": "a"}'), (by_city, '[{"city": "Ulm"}, {}]'):
             self.assertEqual(text_of(writ.unmarshal(holder(hint), wire(stored))), stored)
+
+    def test_a_constant_default_leaves_the_text_unchanged(self) -> None:
+        @dataclasses.dataclass
+        class Settings:
+            on: bool = True
+            id: str = dataclasses.field(default_factory=lambda: "generated")
+
+        for hint, stored in (Card, "{ }"), (list[Settings], '[{"id": "a"}]'):
+            self.assertEqual(text_of(writ.unmarshal(holder(hint), wire(stored))), stored)
+        self.assertEqual(text_of(writ.unmarshal(holder(Settings), wire("{}"))), '{"id":"generated"}')
+
+    def test_a_renamed_key_is_known(self) -> None:
+        class Person(BaseModel):
+            name: str = Field(validation_alias=pydantic.AliasChoices("name", "title"))
+            way: Literal["card"] = "card"
+
+        cls = holder(list[Person])
+        message = writ.unmarshal(cls, wire('[{"title":"a"},{"title":"b"}]'))
+        message.data[0].name = "c"
+        self.assertEqual(text_of(message), '[{"name":"c","way":"card"},{"name":"b","way":"card"}]')
+        for value in "a", "card":  # an unknown key whose value is that of a new key
+            message = writ.unmarshal(cls, wire(f'[{{"title":"a","newer":"{value}"}}]'))
+            message.data[0].name = "c"
+            self.assertRaisesRegex(ValueError, r"data\.0\.newer", text_of, message)
 
     def test_input_is_decoded_once(self) -> None:
         for hint, text, value in [
