@@ -8,18 +8,37 @@ import (
 	"writ/internal/base/entityext"
 )
 
-// waitsForRestart is the error detail "waits_for" of a saga that a stopping shard refuses.
-const waitsForRestart = "RESTART"
+const (
+	// waitsForRestart is the error detail "waits_for" of a saga that a stopping shard refuses.
+	waitsForRestart = "RESTART"
+	// outlastsStop is the time limit from which a saga can wait for a stopping node's handover, and still finish.
+	outlastsStop = time.Minute
+)
 
-// checkStop refuses a client's new saga whose calls could not start before its shard stops, so that it might be undone at
-// its deadline. The reason is NOT_YET, because no other node could take it, and nothing is overloaded.
+// checkStop refuses a client's new saga that might be undone at its deadline because a stop holds its calls. The reason is
+// NOT_YET, because no other node could take it, and nothing is overloaded.
 func (sg *sagas) checkStop(s *openSaga, from origin) error {
 	a := sg.a
-	if from.command == nil || s.Finished || a.cfg.Stranded == nil || !a.cfg.Stranded(a.shard.Number) || !causesCalls(a.cfg.Registry, a.def) {
+	if from.command == nil || s.Finished || !a.stopEndangers(time.Duration(s.TimeLimit)) || !causesCalls(a.cfg.Registry, a.def) {
 		return nil
 	}
 	return entity.Errorf(entity.NotYet, "shard %d begins no saga that may call sinks while its nodes are stopping: retry with the same key", a.shard.Number).
 		With(entity.WaitsFor, waitsForRestart).Retry(time.Second)
+}
+
+// stopEndangers reports whether a stop may hold the shard's calls for too long for a new saga with that time limit. If
+// another leader can take the shard, the hold lasts only until the long calls that keep it here have ended.
+func (a *activation) stopEndangers(limit time.Duration) bool {
+	switch {
+	case a.cfg.HeldByStop == nil || !a.cfg.HeldByStop(a.shard.Number):
+		return false
+	case a.cfg.Stranded(a.shard.Number):
+		return true
+	case limit == 0 || limit >= outlastsStop:
+		return false
+	}
+	_, long := a.shard.SinkCalls()
+	return long
 }
 
 // causesCalls reports whether a kind declares a sink, or may reach one that does. A saga's requests are not declared, so

@@ -65,7 +65,7 @@ type Config struct {
 	// error, the delivery fails transiently and the emitter retries it. HoldBack may be nil.
 	HoldBack func(lane *nodev1.DeliverRequest) error
 	// HeldByStop reports whether a shard starts no calls, because this node is stopping or the shard is stranded. Stranded
-	// reports whether a planned stop takes the shard's quorum. Both may be nil.
+	// reports whether a planned stop takes the shard's quorum. Set both or neither.
 	HeldByStop, Stranded func(shard uint32) bool
 	// Restore describes the restore that created the cluster. It returns nil if the cluster was not restored.
 	// The field itself may also be nil.

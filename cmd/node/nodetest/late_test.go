@@ -34,12 +34,12 @@ func writ(t *testing.T, c *nodetest.Cluster, args ...string) string {
 }
 
 // startForWorkers starts a cluster whose node n1 serves workers on port 7401 of the virtual network, and so on.
-func startForWorkers(t *testing.T, size int) *nodetest.Cluster {
+func startForWorkers(t *testing.T, size int, changes ...func(*node.Config)) *nodetest.Cluster {
 	t.Helper()
-	return nodetest.Start(t, size, account.Kinds, func(cfg *node.Config) {
+	return nodetest.Start(t, size, account.Kinds, append(changes, func(cfg *node.Config) {
 		cfg.Web.API = "on"
 		cfg.HTTP = "127.0.0.1:740" + cfg.ID[1:] // a worker must find it after a restart
-	})
+	})...)
 }
 
 // startApp starts a cluster, and one worker of an app.

@@ -2,11 +2,14 @@ package nodetest_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"math/rand/v2"
+	"net/http"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,6 +21,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/worker"
 	"writ/cmd/node/cli"
+	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	"writ/internal/base/util/pause"
 	"writ/internal/tools/suite"
@@ -32,6 +36,8 @@ type market struct {
 	*nodetest.Cluster
 	t   *testing.T
 	app worker.App
+	// dirs holds the data directory of each node.
+	dirs sync.Map
 
 	mu    sync.Mutex
 	books map[string][]worker.SinkCall // by id
@@ -77,7 +83,7 @@ func startMarket(t *testing.T, nodes int, settings string, sell vendor) *market 
 		return &v1.Told{Text: reply}, err
 	}
 	m.app = worker.App{Name: "market", Kinds: []entity.Definer{k}, Functions: []worker.SinkFunction{worker.Function(pay, function), worker.Function(quick, function)}}
-	m.Cluster = startForWorkers(t, nodes)
+	m.Cluster = startForWorkers(t, nodes, func(cfg *node.Config) { m.dirs.Store(cfg.ID, cfg.Dir) })
 	stop := m.startWorker("first")
 	deployApp(t, m.Cluster, m.app)
 	m.DefineSinks(`{"pay": {}, "quick": {}}`)
@@ -115,6 +121,27 @@ func (m *market) terminate(name string) {
 		m.t.Error(err)
 	}
 	m.Kill(name) // so that it can be restarted
+}
+
+// restartSlowly starts a node that cannot open its replicas until finish is called, which waits until it is ready.
+func (m *market) restartSlowly(name string) (finish func()) {
+	dir, _ := m.dirs.Load(name)
+	files, err := filepath.Glob(filepath.Join(dir.(string), "shards", "*"))
+	aside := m.t.TempDir()
+	for _, file := range files {
+		err = errors.Join(err, os.Rename(file, filepath.Join(aside, filepath.Base(file))), os.Mkdir(file, 0o700))
+	}
+	var starting sync.WaitGroup
+	starting.Go(func() { m.Restart(name) })
+	return func() {
+		for _, file := range files {
+			err = errors.Join(err, os.Remove(file), os.Rename(filepath.Join(aside, filepath.Base(file)), file))
+		}
+		if err != nil {
+			m.t.Error(err)
+		}
+		starting.Wait()
+	}
 }
 
 func (m *market) buy(id, request string) {
@@ -346,6 +373,40 @@ func TestTheHoldOfAStopEndsWhenAReplicaReturns(t *testing.T) {
 	}
 }
 
+func TestAVoterThatIsStillStartingLeavesNoDoubt(t *testing.T) {
+	for name, restart := range map[string]func(*market){
+		"after the stop that takes the quorum": func(m *market) {
+			m.terminate("n2")
+			finish := m.restartSlowly("n3")
+			<-time.After(5 * time.Second)
+			finish()
+		},
+		"during that stop": func(m *market) {
+			finish := m.restartSlowly("n3")
+			<-time.After(2 * time.Second)
+			var stopping sync.WaitGroup
+			stopping.Go(func() { m.terminate("n2") })
+			<-time.After(5 * time.Second)
+			finish()
+			stopping.Wait()
+		},
+	} {
+		virtual.Run(t, name, func(t *testing.T) {
+			m := startMarket(t, 3, parks, sleeps)
+			m.startWorker("w1")
+			m.terminate("n3")
+			endTraffic := m.keepBuying(100 * time.Millisecond)
+			restart(m)
+			accepted := endTraffic()
+			<-time.After(20 * time.Second)
+			m.wantNoDoubt()
+			for _, id := range accepted {
+				m.want(id, "paid", 1)
+			}
+		})
+	}
+}
+
 func TestAStoppingShardRefusesOnlyNewSagas(t *testing.T) {
 	virtual.Test(t, func(t *testing.T) {
 		m := startMarket(t, 1, parks, sleeps)
@@ -366,6 +427,72 @@ func TestAStoppingShardRefusesOnlyNewSagas(t *testing.T) {
 		m.buy("new", "2ms") // a stored key would refuse this payload
 		<-time.After(time.Second)
 		m.want("new", "paid", 1)
+	})
+}
+
+// startHTTPMarket starts three nodes whose purchases call a vendor by HTTP. Those whose ids begin with "urgent" have a
+// deadline of five seconds.
+func startHTTPMarket(t *testing.T) *market {
+	t.Helper()
+	kinds := func() []entity.Definer {
+		k, pay := purchase.Kind(), entity.NewSink[*v1.Told, *v1.Told](purchase, "pay", "")
+		pay.ForSagas(k)
+		saga := entity.NewCommand[*v1.Told, *v1.Told](purchase).Saga(k, time.Hour)
+		paid := entity.NewStep[*v1.Told](saga, "paid")
+		saga.Start(func(c *entity.Context, state, cmd *v1.Told) (*entity.Next, error) {
+			next := saga.Reply(state, pay.Request(c.ID(), cmd).Harmless().Then(paid))
+			if strings.HasPrefix(c.ID(), "urgent") {
+				next = next.Deadline(5 * time.Second)
+			}
+			return next, nil
+		})
+		paid.Handle(func(_ *entity.Context, state, _ *v1.Told) (*entity.Next, error) {
+			state.Text = "paid"
+			return saga.Finish(state), nil
+		})
+		return []entity.Definer{k}
+	}
+	vendor := virtual.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if body, _ := io.ReadAll(r.Body); strings.Contains(string(body), "slowly") {
+			<-time.After(20 * time.Second)
+		}
+		_, _ = io.WriteString(w, "{}")
+	}))
+	t.Cleanup(vendor.Close)
+	m := &market{Cluster: nodetest.Start(t, 3, kinds), t: t}
+	m.DefineSinks(fmt.Sprintf(`{"pay": {"http": {"url": %q, "key_window": "24h"}}}`, vendor.URL))
+	<-time.After(10 * time.Second) // the leaderships are balanced
+	return m
+}
+
+func TestAShardThatALongCallKeepsUndoesNoNewSaga(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		const each = 16 // enough to reach every shard
+		m := startHTTPMarket(t)
+		for i := range each {
+			m.buy(fmt.Sprint("long", i), "slowly")
+		}
+		<-time.After(3 * time.Second)
+		var running sync.WaitGroup
+		running.Go(func() { m.terminate("n1") })
+		<-time.After(time.Second)
+		for i := range each {
+			if err := m.tryBuy(fmt.Sprint("patient", i), ""); err != nil {
+				t.Errorf("a saga that can wait got %v", err)
+			}
+			running.Go(func() {
+				if _, err := m.Client().Submit(t.Context(), string(purchase), fmt.Sprint("urgent", i), "k", &v1.Told{}, client.SubmitOptions{}); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		running.Wait()
+		<-time.After(5 * time.Second)
+		for i := range each {
+			for _, sort := range []string{"long", "patient", "urgent"} {
+				m.want(fmt.Sprint(sort, i), "paid", 0)
+			}
+		}
 	})
 }
 

@@ -2,11 +2,14 @@ package localnode
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"writ/actors/entity"
 	"writ/internal/base/util/pause"
+	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -23,11 +26,14 @@ const (
 // departures holds the other nodes that have announced their stop. It is safe for concurrent use.
 type departures struct {
 	count atomic.Int32 // the length of announced
+	// held has the numbers of the shards that a stop has stranded, until they have a quorum again.
+	held sync.Map
 
 	mu                  sync.Mutex
 	announced, returned map[string]time.Time
-	// watch calls awaitReturn in the background. It is nil unless WatchDepartures runs.
-	watch func(node string)
+	// These call awaitReturn and awaitQuorum in the background. They are nil unless WatchDepartures runs.
+	watch      func(node string)
+	watchShard func(shard uint32)
 }
 
 // WatchDepartures notices the return of the nodes that announce their stop, until ctx ends.
@@ -38,10 +44,11 @@ func (n *Node) WatchDepartures(ctx context.Context, ask AskAttempts) {
 	d.mu.Lock()
 	d.announced, d.returned = map[string]time.Time{}, map[string]time.Time{}
 	d.watch = func(node string) { watching.Go(func() { n.awaitReturn(ctx, node, ask) }) }
+	d.watchShard = func(shard uint32) { watching.Go(func() { n.Parts().awaitQuorum(ctx, shard) }) }
 	d.mu.Unlock()
 	<-ctx.Done()
 	d.mu.Lock()
-	d.watch = nil
+	d.watch, d.watchShard = nil, nil
 	d.mu.Unlock()
 }
 
@@ -57,6 +64,18 @@ func (d *departures) announce(node string) {
 	}
 	d.announced[node] = time.Now()
 	d.count.Store(int32(len(d.announced)))
+}
+
+// hold notes that a shard is stranded.
+func (d *departures) hold(shard uint32) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.watchShard == nil {
+		return
+	}
+	if _, known := d.held.LoadOrStore(shard, true); !known {
+		d.watchShard(shard)
+	}
 }
 
 // end forgets a stop if it is old, or if its node was seen running after it. It reports whether it has.
@@ -80,16 +99,21 @@ func (d *departures) status(node string) (stopping, justBack bool) {
 }
 
 // HoldForStop notes that another node is stopping, and returns this node's attempts. No others will begin in the shards
-// that the answer names as held, until that node or another replica is back.
+// that the answer names as held, until that node or another replica is back. The answer also names the shards whose replicas
+// this node has yet to open, so that the other one keeps voting meanwhile.
 func (n *Node) HoldForStop(ctx context.Context, node string) (*nodev1.OwnAttemptsResponse, error) {
 	p := n.Parts()
-	if p == nil || p.Meta.State().GetNodes()[node] == nil { // version 0.10.0 does not name itself
+	if p == nil || n.Table.Map().Len() == 0 {
+		return nil, entity.Errorf(entity.NotExecuted, "node %s is starting", n.ID)
+	}
+	if p.Meta.State().GetNodes()[node] == nil { // version 0.10.0 does not name itself
 		return n.OwnAttempts(), nil
 	}
 	n.departures.announce(node)
-	var held []uint32
+	held := slices.DeleteFunc(slices.Clone(n.Table.Map().Shards()), func(shard uint32) bool { return !p.awaitsReplica(shard) })
 	for _, r := range p.Host.Replicas() {
 		if p.Stranded(r.Shard()) {
+			n.departures.hold(r.Shard())
 			held = append(held, r.Shard())
 			p.Runtime.AwaitSinkDecisions(ctx, r.Shard())
 		}
@@ -97,6 +121,45 @@ func (n *Node) HoldForStop(ctx context.Context, node string) (*nodev1.OwnAttempt
 	res := n.OwnAttempts()
 	res.CanHold, res.HeldShards = true, held
 	return res, ctx.Err()
+}
+
+// awaitsReplica reports whether this node should have a replica of a shard, and has not opened it.
+func (p *Parts) awaitsReplica(shard uint32) bool {
+	if r := p.Host.Replica(shard); r != nil {
+		return r.Status().State == replica.Opening
+	}
+	return slices.Contains(p.node.Table.Replicas(shard), p.node.ID)
+}
+
+// awaitQuorum ends the hold of a shard once a quorum has answered its leader. That a voter's node is back proves too
+// little: its replica opens later, and the leader may step down before that.
+func (p *Parts) awaitQuorum(ctx context.Context, shard uint32) {
+	defer p.node.departures.held.Delete(shard)
+	for pause.For(ctx, stopPoll) {
+		if !p.dependsOnStop(shard) && !p.leadsWithoutQuorum(ctx, shard) {
+			return
+		}
+	}
+}
+
+// leadsWithoutQuorum reports whether this node leads a shard, and fails to have that confirmed.
+func (p *Parts) leadsWithoutQuorum(ctx context.Context, shard uint32) bool {
+	r := p.Host.Replica(shard)
+	if r == nil {
+		return false
+	}
+	leadership := r.Leadership()
+	if leadership == nil {
+		return false
+	}
+	confirmed := make(chan error, 1)
+	leadership.Barrier(func(err error) { confirmed <- err })
+	select {
+	case err := <-confirmed:
+		return err != nil
+	case <-ctx.Done():
+		return true
+	}
 }
 
 // awaitReturn ends a node's departure once it runs again. Gossip shows that before a connection does, unless it has missed
@@ -128,8 +191,14 @@ func (n *Node) runsOn(ctx context.Context, node string, ask AskAttempts) bool {
 // HeldByStop reports whether a shard must start no calls on this node because of a planned stop.
 func (p *Parts) HeldByStop(shard uint32) bool { return p.node.Stopping() || p.Stranded(shard) }
 
-// Stranded reports whether one of a shard's voters is stopping, and those that stay are no quorum.
+// Stranded reports whether a planned stop takes a shard's quorum, or has taken it.
 func (p *Parts) Stranded(shard uint32) bool {
+	_, held := p.node.departures.held.Load(shard)
+	return held || p.dependsOnStop(shard)
+}
+
+// dependsOnStop reports whether one of a shard's voters is stopping, and those that stay are no quorum.
+func (p *Parts) dependsOnStop(shard uint32) bool {
 	n := p.node
 	if !n.Stopping() && n.departures.count.Load() == 0 {
 		return false

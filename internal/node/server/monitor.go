@@ -112,5 +112,6 @@ func (s monitorService) OwnAttempts(ctx context.Context, req *nodev1.OwnAttempts
 	if err := (security{node: s.node}).checkCluster(req.GetClusterId()); err != nil {
 		return nil, grpcerr.ToStatus(err)
 	}
-	return s.node.HoldForStop(ctx, req.GetStoppingNode())
+	res, err := s.node.HoldForStop(ctx, req.GetStoppingNode())
+	return res, grpcerr.ToStatus(err)
 }
