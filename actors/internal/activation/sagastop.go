@@ -50,7 +50,7 @@ func causesCalls(registry *entity.Registry, kind *entity.Definition) bool {
 		for def := range registry.All() {
 			from, to := senders[i], entityext.Of(def)
 			switch {
-			case from.App != "" && from.App != to.App && !slices.Contains(from.EmitsTo, def.Name()):
+			case from.App != "" && from.App != to.App && !slices.Contains(from.EmitsTo, def.Name()) && !slices.Contains(from.EmitsTo, "*"):
 			case len(to.SinkReplies) > 0:
 				return true
 			case !seen[to.App]:

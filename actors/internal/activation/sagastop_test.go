@@ -20,11 +20,11 @@ func TestASagaCausesCallsThroughUndeclaredRequests(t *testing.T) {
 	payment := kind("shop", "payment")
 	entity.NewSink[*v1.Told, *v1.Told](entity.Name[*v1.Told]("payment"), "bank", "{}").ForSagas(payment)
 	registry, err := entity.NewRegistry(payment, kind("shop", "order"), kind("travel", "trip", "order"), kind("", "compiled"),
-		kind("games", "match", "score"), kind("scores", "score", "match"))
+		kind("games", "match", "score"), kind("scores", "score", "match"), kind("agents", "agent", "*"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, want := range map[string]bool{"payment": true, "order": true, "trip": true, "compiled": true, "match": false} {
+	for name, want := range map[string]bool{"payment": true, "order": true, "trip": true, "compiled": true, "agent": true, "match": false} {
 		if got := causesCalls(registry, registry.Kind(name)); got != want {
 			t.Errorf("kind %s causes calls: %t, want %t", name, got, want)
 		}
