@@ -11,6 +11,10 @@ import (
 	"writ/persistence/internal/shardfile"
 )
 
+// maxDueLocked limits the entries of an index of due times that are read while the store is locked. A longer read keeps one
+// cursor, which reads ahead.
+const maxDueLocked = 1024
+
 // DueTimers returns up to limit entries of the index of timers that follow a position, and are due by the given time.
 // It reads no timer, and includes those that wait to be removed after a deletion. If no further entry is due, it also
 // returns the time of the next one, or 0 if there is none.
@@ -57,7 +61,11 @@ func (s *Store) DueTimersOf(tenant, kind string, limit int) (due []timerrole.Due
 }
 
 func (s *Store) readDue(b codec.Bucket, after timerrole.Position, until int64, limit int) (due []timerrole.Due, next int64, err error) {
-	err = s.read(func(v *shardfile.View) error {
+	read := s.read
+	if limit > maxDueLocked {
+		read = func(access func(*shardfile.View) error) error { return s.readDetached(nil, access, b) }
+	}
+	err = read(func(v *shardfile.View) error {
 		c := v.Cursor(b, codec.TimerDuePrefix)
 		for ok := c.Seek(codec.DueKey(after.At, after.Key+"\x00")); ok; ok = c.Next() {
 			if b == codec.TimersBucket && !codec.IsTimerDue(c.Key(), c.Value()) {

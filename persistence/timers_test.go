@@ -192,7 +192,7 @@ func compareDue(t *testing.T, s *persistence.Store, want map[string]int64) {
 			}
 		}
 		slices.Sort(expected)
-		for _, page := range []int{1, 3, 100} {
+		for _, page := range []int{1, 3, 100, 10_000} {
 			got, next := due(t, s, until, page)
 			if !slices.Equal(got, expected) || next != first {
 				t.Fatalf("until %d: %v, then %d; want %v, then %d", until, got, next, expected, first)

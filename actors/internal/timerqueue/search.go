@@ -4,12 +4,13 @@ import (
 	"slices"
 	"sort"
 
+	"writ/internal/base/task"
 	"writ/internal/base/timerrole"
 )
 
 const (
-	// keysPerRead limits the entries of the index that are read while the store is locked.
-	keysPerRead = 1024
+	// keysPerRead limits the entries of the index that are read at once.
+	keysPerRead = 8192
 	// A search records a gap once it has passed minGap timers in a row.
 	minGap  = 64
 	maxGaps = 1024
@@ -52,6 +53,20 @@ func (all gaps) with(g gap) gaps {
 	return slices.Replace(all, first, end, g)
 }
 
+// searchedStore makes the long searches of all shards take turns.
+type searchedStore struct {
+	Store
+	tasks *task.Runner
+}
+
+func (s searchedStore) DueTimers(after timerrole.Position, until int64, limit int) (due []timerrole.Due, next int64, err error) {
+	if limit <= waveSize {
+		return s.Store.DueTimers(after, until, limit)
+	}
+	s.tasks.Scan(func() { due, next, err = s.Store.DueTimers(after, until, limit) })
+	return due, next, err
+}
+
 // search finds the wanted entries in the index of due times.
 type search struct {
 	store    Store
@@ -74,7 +89,9 @@ func (s *search) find(until int64, limit int) (found []timerrole.Due, _ error) {
 	s.lastFound = s.position
 	defer s.endGap()
 	for size := limit; ; size = min(2*size, keysPerRead) {
-		s.skipGap()
+		if s.skipGap() {
+			size = limit
+		}
 		entries, next, err := s.store.DueTimers(s.position, until, size)
 		for _, due := range entries {
 			if s.visit(due) {
@@ -106,11 +123,15 @@ func (s *search) visit(due timerrole.Due) bool {
 	return wanted
 }
 
-func (s *search) skipGap() {
-	if i := s.gaps.firstBeyond(s.position); i < len(s.gaps) && !s.position.Before(s.gaps[i].after) {
-		s.position = s.gaps[i].through
-		s.passed += minGap
+// skipGap moves to the end of the gap in which the search stands, and reports whether there is one.
+func (s *search) skipGap() bool {
+	i := s.gaps.firstBeyond(s.position)
+	if i == len(s.gaps) || s.position.Before(s.gaps[i].after) {
+		return false
 	}
+	s.position = s.gaps[i].through
+	s.passed += minGap
+	return true
 }
 
 func (s *search) endGap() {

@@ -192,6 +192,16 @@ func (r *Runner) Pacer(ctx context.Context, name string, step Result) func() err
 	}
 }
 
+// Scan runs one short read of a long search that is too urgent to pause. On a busy node, such reads take turns on half of
+// the CPUs. Otherwise, one search in each shard would leave none for commands.
+func (r *Runner) Scan(read func()) {
+	if r.Busy() {
+		r.scans <- struct{}{}
+		defer func() { <-r.scans }()
+	}
+	read()
+}
+
 // Batch returns the number of items for the named task's next step, which is the given maximum on an idle node.
 func (r *Runner) Batch(name string, most int) int {
 	if !r.Busy() {

@@ -87,6 +87,8 @@ type Status struct {
 type Runner struct {
 	log  *slog.Logger
 	cpus time.Duration
+	// scans holds an element for each read that [Runner.Scan] has let begin.
+	scans chan struct{}
 
 	mu      sync.Mutex
 	load    load
@@ -116,7 +118,7 @@ type failure struct {
 func NewRunner(log *slog.Logger) *Runner {
 	return &Runner{
 		log: log, led: 1, cpus: time.Duration(system.CPUs()), load: load{measured: time.Now(), countedFrom: time.Now()},
-		works: map[string]*work{}, failing: map[*failure]bool{},
+		works: map[string]*work{}, failing: map[*failure]bool{}, scans: make(chan struct{}, max(1, system.CPUs()/2)),
 	}
 }
 
