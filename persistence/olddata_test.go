@@ -172,6 +172,34 @@ func TestAuditReadsInLargeSteps(t *testing.T) {
 	}
 }
 
+func TestLongSearchOfTimersReadsAhead(t *testing.T) {
+	t.Parallel()
+	const timers = 16_000
+	o := newOrders(t, nil)
+	for range timers / 100 {
+		r, c := o.commit(ref(o.uuid()))
+		for range 100 {
+			c.Mutations = append(c.Mutations, timerAt(t, o.uuid(), 1+o.random.Int64N(1e18)))
+		}
+		o.must(r)
+	}
+	flush(t, o.Store)
+	readsWith := func(page int) int64 {
+		o.AwaitSweep()
+		noError(t, o.Close())
+		o.reopen() // with empty caches
+		return o.volume.count(func() {
+			if found, _ := due(t, o.Store, math.MaxInt64, page); len(found) != timers {
+				t.Errorf("pages of %d have found %d timers, want %d", page, len(found), timers)
+			}
+		})
+	}
+	short, long := readsWith(100), readsWith(timers)
+	if t.Logf("%d reads in short pages, %d in one", short, long); long > short/4 {
+		t.Error("want at most a quarter")
+	}
+}
+
 func TestFiltersBeyondTheBudget(t *testing.T) {
 	t.Parallel()
 	const budget = 8 << 10

@@ -72,7 +72,7 @@ func (b *backlog) hasGrown() bool { return b.growth > waveSize }
 
 // count returns the number of wanted timers after a position that are due, up to waveSize.
 func (s *search) count(after timerrole.Position, until int64) int {
-	ahead := search{store: s.store, wants: s.wants, position: after, gaps: slices.Clone(s.gaps)}
+	ahead := search{store: s.store, tasks: s.tasks, wants: s.wants, position: after, gaps: slices.Clone(s.gaps)}
 	found, _ := ahead.find(until, waveSize) // the pass reports an error when it comes there
 	return len(found)
 }

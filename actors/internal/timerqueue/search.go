@@ -53,23 +53,10 @@ func (all gaps) with(g gap) gaps {
 	return slices.Replace(all, first, end, g)
 }
 
-// searchedStore makes the long searches of all shards take turns.
-type searchedStore struct {
-	Store
-	tasks *task.Runner
-}
-
-func (s searchedStore) DueTimers(after timerrole.Position, until int64, limit int) (due []timerrole.Due, next int64, err error) {
-	if limit <= waveSize {
-		return s.Store.DueTimers(after, until, limit)
-	}
-	s.tasks.Scan(func() { due, next, err = s.Store.DueTimers(after, until, limit) })
-	return due, next, err
-}
-
 // search finds the wanted entries in the index of due times.
 type search struct {
 	store    Store
+	tasks    *task.Runner
 	wants    filter
 	position timerrole.Position
 	gaps     gaps
@@ -92,7 +79,7 @@ func (s *search) find(until int64, limit int) (found []timerrole.Due, _ error) {
 		if s.skipGap() {
 			size = limit
 		}
-		entries, next, err := s.store.DueTimers(s.position, until, size)
+		entries, next, err := s.readIndex(until, size)
 		for _, due := range entries {
 			if s.visit(due) {
 				found = append(found, due)
@@ -106,6 +93,15 @@ func (s *search) find(until int64, limit int) (found []timerrole.Due, _ error) {
 			return found, err
 		}
 	}
+}
+
+// readIndex returns the next entries of the index. The long reads of all shards take turns.
+func (s *search) readIndex(until int64, limit int) (due []timerrole.Due, next int64, err error) {
+	if limit <= waveSize {
+		return s.store.DueTimers(s.position, until, limit)
+	}
+	s.tasks.Scan(func() { due, next, err = s.store.DueTimers(s.position, until, limit) })
+	return due, next, err
 }
 
 // visit moves to an entry, and reports whether it is wanted.

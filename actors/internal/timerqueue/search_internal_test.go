@@ -53,7 +53,7 @@ func TestLongSearchesLeaveCPUsToCommands(t *testing.T) {
 			var searches sync.WaitGroup
 			for range shards {
 				searches.Go(func() {
-					s := search{store: searchedStore{index, tasks}, wants: func(entity.Ref, timerrole.Role) bool { return false }}
+					s := search{store: index, tasks: tasks, wants: func(entity.Ref, timerrole.Role) bool { return false }}
 					if _, err := s.find(math.MaxInt64, 16); err != nil || s.position.At != index.timers {
 						t.Errorf("a search has ended at %d: %v", s.position.At, err)
 					}
