@@ -352,11 +352,11 @@ chaos-alone: ## The cases of "make chaos" that measure pauses and throughput; ne
 chaos-long: ## "make chaos" with its full numbers, and on containers
 	@CHAOS_LONG=1 $(MAKE) chaos
 
-# The simulation and the combined test have targets of their own.
+# The simulation, the combined test and the tests under Docker Compose have targets of their own.
 .PHONY: long
 long: build tools-interop tools-libraries ## The long form of every test that reads WRIT_LONG
 	@if command -v mvn >/dev/null; then scripts/install-tool debezium; fi
-	@export WRIT_LONG=1; go run ./test/helpers/longtests $$(go list -f '{{.Dir}}' ./... | grep -vE '/test/(combined|sim)$$') | $(call run-found,2)
+	@export WRIT_LONG=1; go run ./test/helpers/longtests $$(go list -f '{{.Dir}}' ./... | grep -vE '/test/(combined|sim)$$') | $(call run-found,2,-skip '^TestCompose')
 	WRIT_LONG=1 go test -vet=off -count=1 -timeout=1h ./test/evolution -seed 0
 
 .PHONY: sim
