@@ -191,6 +191,9 @@ func (w *world) takeDown(r *rand.Rand, duration time.Duration, machines ...*mach
 		if r.IntN(2) == 0 {
 			links := append(w.linksOf(m, "send or receive"), virtual.Link{From: m.name}, virtual.Link{To: m.name})
 			heal, how = w.network.Cut(links...), "off"
+			// A machine that is off retransmits nothing. Nodes and workers must tolerate its late data anyway,
+			// but the processor would take a request for a new one after its key window.
+			w.network.Lose(m.name, processorAddress)
 		}
 		w.describe("%s is %s for %v", m.name, how, duration)
 		w.inject(faulty, duration+time.Microsecond, func() { <-time.After(time.Microsecond); heal(); w.startNode(m) }, m)

@@ -98,6 +98,17 @@ func (n *Network) Reset(links ...Link) {
 	n.closeConns(func(c *conn) bool { return slices.Contains(links, c.incoming) })
 }
 
+// Lose discards the data that is in transit from a host to an address.
+func (n *Network) Lose(host, address string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, c := range n.conns {
+		if c.incoming.From == host && c.local.String() == address {
+			c.inbox = slices.DeleteFunc(c.inbox, func(s segment) bool { return s.data != nil && s.inTransit() })
+		}
+	}
+}
+
 func (n *Network) closeConns(selected func(*conn) bool) {
 	n.mu.Lock()
 	conns := slices.Clone(n.conns)
