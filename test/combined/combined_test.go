@@ -43,7 +43,8 @@ const (
 	historyMark = "HISTORY "
 
 	// maxCPU and maxMemory end a run that spins. A limit on real time would depend on the machine's load.
-	maxCPU    = 90 * time.Second
+	// A healthy seed can need 90 s on a slow CPU, and a run that is ended would count as catching a mutant.
+	maxCPU    = 5 * time.Minute
 	maxMemory = 4 << 30
 
 	// madviseHugePages is Linux's MADV_HUGEPAGE.
