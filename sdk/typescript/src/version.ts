@@ -1,2 +1,2 @@
 /** The version of this copy of the library. */
-export const VERSION = "0.11.0";
+export const VERSION = "0.12.0";
