@@ -61,9 +61,7 @@ func (s *Sources) Health(ctx context.Context, info *nodev1.DefinitionInfo) {
 		info.Problems = append(info.Problems, short(err.Error()))
 		return
 	}
-	if behind := s.backlogOf(name); behind != nil {
-		info.RemainingRecords = behind.remaining.Load()
-	}
+	info.RemainingRecords = s.RemainingRecords(name)
 	d, _ := s.definition(state, name)
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
@@ -80,6 +78,15 @@ func (s *Sources) Health(ctx context.Context, info *nodev1.DefinitionInfo) {
 	if risks := d.legacyRisks(); risks != nil {
 		info.Warnings = append(info.Warnings, fmt.Sprintf(`it has the defaults of version 1, by which %s. To change that, add "version": 2 to its definition`, strings.Join(risks, "; ")))
 	}
+}
+
+// RemainingRecords returns how many records a source has yet to read. It returns nil if this node does not read the
+// source, or does not know the number.
+func (s *Sources) RemainingRecords(name string) *uint64 {
+	if behind := s.backlogOf(name); behind != nil {
+		return behind.remaining.Load()
+	}
+	return nil
 }
 
 // StatusAdvice returns the end of the warnings that refer to a source's status. The subcommand that prints the

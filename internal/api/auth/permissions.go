@@ -232,6 +232,11 @@ var permissions = map[string]Permission{ //nolint:gochecknoglobals // a constant
 	nodev1.NodeService_NoteCrashes_FullMethodName:   Nodes,
 	nodev1.NodeService_Guarantee_FullMethodName:     Nodes,
 	nodev1.NodeService_Search_FullMethodName:        Nodes,
+	nodev1.NodeService_Redeliver_FullMethodName:     Nodes,
+	nodev1.NodeService_RaiseFormat_FullMethodName:   Nodes,
+	nodev1.NodeService_ShardSagas_FullMethodName:    Nodes,
+	nodev1.NodeService_CountWaiting_FullMethodName:  Nodes,
+	nodev1.NodeService_SourceBacklog_FullMethodName: Nodes,
 
 	nodev1.ForwardService_ForwardStream_FullMethodName: Nodes,
 

@@ -175,7 +175,7 @@ func (f *fakeTable) validator(shards uint32) {
 }
 
 // fakeControl answers with what identifies the call.
-type fakeControl struct{}
+type fakeControl struct{ gateway.Control }
 
 func (fakeControl) Promise(_ context.Context, req *nodev1.PromiseRequest) (*nodev1.PromiseResponse, error) {
 	return &nodev1.PromiseResponse{Node: req.GetFrom()}, nil

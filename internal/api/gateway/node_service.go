@@ -28,6 +28,11 @@ type Control interface {
 	LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error)
 	NoteCrashes(ctx context.Context, req *nodev1.NoteCrashesRequest) (*nodev1.NoteCrashesResponse, error)
 	Guarantee(ctx context.Context, req *nodev1.GuaranteeRequest) (*nodev1.GuaranteeResponse, error)
+	Redeliver(ctx context.Context, req *nodev1.RedeliverRequest) (*nodev1.RedeliverResponse, error)
+	RaiseFormat(ctx context.Context, req *nodev1.RaiseFormatRequest) (*nodev1.RaiseFormatResponse, error)
+	ShardSagas(ctx context.Context, req *nodev1.ShardSagasRequest) (*nodev1.ListSagasResponse, error)
+	CountWaiting(ctx context.Context, req *nodev1.CountWaitingRequest) (*nodev1.CountWaitingResponse, error)
+	SourceBacklog(ctx context.Context, req *nodev1.SourceBacklogRequest) (*nodev1.SourceBacklogResponse, error)
 }
 
 // NodeConfig holds what a [NodeService] needs. All fields but Search and Credentials must be set.
@@ -119,6 +124,31 @@ func (s *NodeService) NoteCrashes(ctx context.Context, req *nodev1.NoteCrashesRe
 // Guarantee returns this node's own assessment of whether the conditions of Writ's guarantee hold.
 func (s *NodeService) Guarantee(ctx context.Context, req *nodev1.GuaranteeRequest) (*nodev1.GuaranteeResponse, error) {
 	return inCluster(ctx, s, req, s.cfg.Control.Guarantee)
+}
+
+// Redeliver sends an event again, if its lane waits for that.
+func (s *NodeService) Redeliver(ctx context.Context, req *nodev1.RedeliverRequest) (*nodev1.RedeliverResponse, error) {
+	return inCluster(ctx, s, req, s.cfg.Control.Redeliver)
+}
+
+// RaiseFormat brings an idle shard to the active format.
+func (s *NodeService) RaiseFormat(ctx context.Context, req *nodev1.RaiseFormatRequest) (*nodev1.RaiseFormatResponse, error) {
+	return inCluster(ctx, s, req, s.cfg.Control.RaiseFormat)
+}
+
+// ShardSagas returns a page of a shard's sagas.
+func (s *NodeService) ShardSagas(ctx context.Context, req *nodev1.ShardSagasRequest) (*nodev1.ListSagasResponse, error) {
+	return inCluster(ctx, s, req, s.cfg.Control.ShardSagas)
+}
+
+// CountWaiting counts a shard's timers and waiting events.
+func (s *NodeService) CountWaiting(ctx context.Context, req *nodev1.CountWaitingRequest) (*nodev1.CountWaitingResponse, error) {
+	return inCluster(ctx, s, req, s.cfg.Control.CountWaiting)
+}
+
+// SourceBacklog returns the number of records that a source has yet to read.
+func (s *NodeService) SourceBacklog(ctx context.Context, req *nodev1.SourceBacklogRequest) (*nodev1.SourceBacklogResponse, error) {
+	return inCluster(ctx, s, req, s.cfg.Control.SourceBacklog)
 }
 
 // inCluster answers a call that only nodes of this cluster may make.

@@ -2,9 +2,13 @@ package route
 
 import (
 	"context"
+	"errors"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
+	"writ/actors/entity"
 	"writ/internal/base/dial"
 	"writ/internal/base/grpcerr"
 	"writ/internal/base/mux"
@@ -17,6 +21,15 @@ import (
 type Peers struct {
 	pool  *Pool
 	large mux.LargeReads
+}
+
+// unimplementedDetail marks the errors that [Unimplemented] recognizes.
+const unimplementedDetail = "unimplemented"
+
+// Unimplemented reports whether a call of [Peers] has failed because the node runs a version that lacks the method.
+func Unimplemented(err error) bool {
+	e, ok := errors.AsType[*entity.Error](err)
+	return ok && e.Details[unimplementedDetail] != ""
 }
 
 // NewPeers returns a client that uses a pool. The caller remains responsible for closing the pool.
@@ -56,6 +69,31 @@ func (p *Peers) NoteCrashes(ctx context.Context, node string, req *nodev1.NoteCr
 // Guarantee asks a node whether, in its view, the conditions of Writ's guarantee hold.
 func (p *Peers) Guarantee(ctx context.Context, node string, req *nodev1.GuaranteeRequest) (*nodev1.GuaranteeResponse, error) {
 	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.Guarantee)
+}
+
+// Redeliver asks a shard's leader to send an event again.
+func (p *Peers) Redeliver(ctx context.Context, node string, req *nodev1.RedeliverRequest) (*nodev1.RedeliverResponse, error) {
+	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.Redeliver)
+}
+
+// RaiseFormat asks a shard's leader to bring the shard to the active format.
+func (p *Peers) RaiseFormat(ctx context.Context, node string, req *nodev1.RaiseFormatRequest) (*nodev1.RaiseFormatResponse, error) {
+	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.RaiseFormat)
+}
+
+// ShardSagas asks a shard's leader to list the shard's sagas.
+func (p *Peers) ShardSagas(ctx context.Context, node string, req *nodev1.ShardSagasRequest) (*nodev1.ListSagasResponse, error) {
+	return invoke(ctx, p.pool, node, searches, req, nodev1.NodeServiceClient.ShardSagas)
+}
+
+// CountWaiting asks a shard's leader to count the shard's timers and waiting events.
+func (p *Peers) CountWaiting(ctx context.Context, node string, req *nodev1.CountWaitingRequest) (*nodev1.CountWaitingResponse, error) {
+	return invoke(ctx, p.pool, node, searches, req, nodev1.NodeServiceClient.CountWaiting)
+}
+
+// SourceBacklog asks a shard's leader to report the backlog of a source that it reads.
+func (p *Peers) SourceBacklog(ctx context.Context, node string, req *nodev1.SourceBacklogRequest) (*nodev1.SourceBacklogResponse, error) {
+	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.SourceBacklog)
 }
 
 // OwnKeys asks which certificates, keys and tokens a node uses.
@@ -105,6 +143,9 @@ func invokeOf[Client, Req, Resp any](ctx context.Context, pool *Pool, node strin
 	defer pool.release(l)
 	callCtx, sent := dial.WithSent(ctx)
 	resp, err := method(service(l.conn), callCtx, req)
+	if status.Code(err) == codes.Unimplemented {
+		return nil, entity.Errorf(entity.NotExecuted, "node %s runs a version that lacks this call", node).With(unimplementedDetail, "true")
+	}
 	if err != nil {
 		return nil, grpcerr.FromStatus(ctx, err, sent.Load())
 	}

@@ -66,6 +66,21 @@ type waitingType struct {
 	command               bool
 }
 
+// Waiting returns the counts that [Cluster.AddWaiting] has made, in any order.
+func (c *Cluster) Waiting() (counts []*nodev1.WaitingCount) {
+	for t, n := range c.waiting {
+		counts = append(counts, &nodev1.WaitingCount{Message: t.message, Kind: t.kind, Sender: t.sender, Command: t.command, Timers: n.Timers, Events: n.Events})
+	}
+	return counts
+}
+
+// AddCounts adds the result of [Cluster.Waiting] for one shard.
+func (c *Cluster) AddCounts(counts []*nodev1.WaitingCount) {
+	for _, n := range counts {
+		c.count(waitingType{n.GetMessage(), n.GetKind(), n.GetSender(), n.GetCommand()}, Amount{Timers: n.GetTimers(), Events: n.GetEvents()})
+	}
+}
+
 // AddWaiting counts timers and waiting events by the handler that they need. The field Sagas covers those of sagas.
 func (c *Cluster) AddWaiting(timers []*nodev1.TimerInfo, events []*nodev1.OutboxRow) {
 	for _, t := range timers {

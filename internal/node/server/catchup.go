@@ -24,12 +24,11 @@ func (s *Server) ShardBacklog(ctx context.Context, shard uint32, through int64) 
 
 // shardWaitsFor answers ShardBacklog for a shard that this node leads.
 func (s *Server) shardWaitsFor(ctx context.Context, shard uint32, through int64) (waiting string, err error) {
-	a := &admin{node: s}
-	store, err := a.storeIfLeading(ctx, shard)
-	if store == nil {
-		return "", cmp.Or[error](err, entity.Errorf(entity.NotExecuted, "node %s does not lead shard %d", s.ID, shard))
+	store, err := control{s}.ledStore(ctx, shard)
+	if err != nil {
+		return "", err
 	}
-	p := s.Parts()
+	a, p := &admin{node: s}, s.Parts()
 	// A restored cluster starts out paused. Report a wait until this node knows that the cluster has been
 	// resumed. Before that, the node sees its sources as paused, so the check below would skip them.
 	if ok, _ := p.CaughtUp(); !ok || p.Restore().GetPaused() {

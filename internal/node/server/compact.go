@@ -1,14 +1,14 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
-	"google.golang.org/grpc/metadata"
-
 	"writ/actors/entity"
+	"writ/internal/api/route"
 	"writ/internal/base/grpcerr"
 	"writ/internal/base/util/pause"
 	"writ/persistence"
@@ -29,17 +29,16 @@ func (a *admin) CompactReplica(ctx context.Context, req *nodev1.CompactReplicaRe
 	if r == nil {
 		return nil, grpcerr.ToStatus(entity.Errorf(entity.Invalid, "node %s has no replica of shard %d: see \"writ cluster shards\"", a.node.ID, req.GetShard()))
 	}
-	// If the shard is still in an older format, run an audit of it, only to make it switch to the active
-	// format. A shard switches when it applies a log entry. An idle shard has none to apply, and the audit
-	// writes one.
-	if store := r.Store(); store != nil && store.Format() < p.Host.ActiveFormat() {
-		ctx := metadata.NewIncomingContext(ctx, withoutHop(ctx))
-		if _, err := a.AuditShard(ctx, &nodev1.AuditShardRequest{Shard: req.GetShard()}); err != nil {
+	store := r.Store()
+	outdated := store != nil && store.Format() < p.Host.ActiveFormat()
+	if outdated {
+		if err := a.raiseFormat(ctx, req.GetShard()); err != nil {
 			return nil, err
 		}
 	}
-	if req.GetCatchUp() {
-		if err := a.catchUp(ctx, r); err != nil {
+	if outdated || req.GetCatchUp() {
+		// A replica that stays behind can still be compacted in its old format.
+		if err := a.catchUp(ctx, r); err != nil && req.GetCatchUp() {
 			return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted,
 				"shard %d on node %s may still hold deleted data, because %v: see \"writ cluster status\"", req.GetShard(), a.node.ID, err))
 		}
@@ -52,6 +51,29 @@ func (a *admin) CompactReplica(ctx context.Context, req *nodev1.CompactReplicaRe
 		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "shard %d on node %s: %v", req.GetShard(), a.node.ID, err))
 	}
 	return &nodev1.CompactReplicaResponse{BytesBefore: before, BytesAfter: r.FileBytes()}, nil
+}
+
+// raiseFormat has a shard's leader write a log entry. A replica switches to the active format when it applies an
+// entry, and an idle shard has none to apply. The error is a gRPC status.
+func (a *admin) raiseFormat(ctx context.Context, shard uint32) error {
+	req := &nodev1.RaiseFormatRequest{ClusterId: a.node.ClusterID(), Shard: shard}
+	_, err := askLeader(ctx, a.node, shard, req, control.RaiseFormat, a.node.Peers.RaiseFormat)
+	if route.Unimplemented(err) {
+		return a.legacyRaiseFormat(ctx, shard)
+	}
+	return grpcerr.ToStatus(err)
+}
+
+// RaiseFormat implements gateway.Control.
+func (c control) RaiseFormat(ctx context.Context, req *nodev1.RaiseFormatRequest) (*nodev1.RaiseFormatResponse, error) {
+	_, leadership, err := (&admin{node: c.node}).leading(req.GetShard())
+	if leadership == nil {
+		return nil, cmp.Or(err, c.errNotLeading(req.GetShard()))
+	}
+	if err := leadership.Checkpoint(ctx, ""); err != nil {
+		return nil, entity.Errorf(entity.NotExecuted, "shard %d has not reached the active format: %v", req.GetShard(), err)
+	}
+	return &nodev1.RaiseFormatResponse{}, nil
 }
 
 const (
@@ -112,12 +134,4 @@ func (a *admin) PurgeLog(ctx context.Context, req *nodev1.PurgeLogRequest) (*nod
 		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "node %s: %v", a.node.ID, err))
 	}
 	return &nodev1.PurgeLogResponse{UnclearedNodes: cleared.GetMissingNodes(), FailuresCleared: true}, nil
-}
-
-// withoutHop returns the metadata of the incoming call without hopHeader, which marks a call as already
-// forwarded. A new call with this metadata can therefore be forwarded.
-func withoutHop(ctx context.Context) metadata.MD {
-	md, _ := metadata.FromIncomingContext(ctx)
-	md.Delete(hopHeader)
-	return md
 }

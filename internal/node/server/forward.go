@@ -54,13 +54,6 @@ func (a *admin) forwardContext(ctx context.Context, node, what string) (context.
 	return out, nil
 }
 
-// asFirstHop returns the context for a call of this node's own, which may be forwarded even if the caller's was.
-func asFirstHop(ctx context.Context) context.Context {
-	header, _ := metadata.FromIncomingContext(ctx)
-	header.Delete(hopHeader)
-	return metadata.NewIncomingContext(ctx, header)
-}
-
 func forwardUnary[Req, Resp any](ctx context.Context, a *admin, shard uint32, req *Req,
 	call func(nodev1.AdminServiceClient, context.Context, *Req, ...grpc.CallOption) (*Resp, error),
 ) (*Resp, error) {

@@ -1,11 +1,13 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/api/route"
 	"writ/internal/base/grpcerr"
 	"writ/internal/base/shardmap"
 	"writ/internal/base/shardwalk"
@@ -112,18 +114,53 @@ func (a *admin) changeLane(ctx context.Context, shard uint32, at persistence.Lan
 func (s *Server) Redeliver(ctx context.Context, event *recordv1.Row) (ended bool) {
 	ctx, cancel := context.WithTimeout(ctx, redeliverTimeout)
 	defer cancel()
-	a, lane := &admin{node: s}, &nodev1.LaneName{Source: event.GetSource(), Destination: event.GetDestination()}
-	shown, err := a.ShowLane(ctx, &nodev1.ShowLaneRequest{Lane: lane, Limit: 1})
+	shards, err := s.placedShards()
 	if err != nil {
-		e, ok := errors.AsType[*entity.Error](grpcerr.FromStatus(ctx, err, true))
-		return ok && e.Details[grpcerr.NoLaneDetail] != ""
+		return false
 	}
-	stored := shown.GetLane().GetLane()
-	if stored.GetConfirmed() < event.GetLaneSequence() && (stored.GetStatus() == recordv1.Lane_ACTIVE ||
-		(stored.GetParkCode() == recordv1.Park_UNKNOWN_EFFECT && stored.GetConfirmed()+1 == event.GetLaneSequence())) {
-		_, _ = a.ChangeLane(ctx, &nodev1.ChangeLaneRequest{Lane: lane, Verb: nodev1.ChangeLaneRequest_REPLAY}) // the sink asks again
+	lane := &nodev1.LaneName{Source: event.GetSource(), Destination: event.GetDestination()}
+	res, err := shardwalk.Owner(ctx, shards, laneName(lane).Source, func(shard uint32) (*nodev1.RedeliverResponse, error) {
+		req := &nodev1.RedeliverRequest{ClusterId: s.ClusterID(), Shard: shard, Lane: lane, Sequence: event.GetLaneSequence()}
+		return askLeader(ctx, s, shard, req, control.Redeliver, s.Peers.Redeliver)
+	})
+	if route.Unimplemented(err) {
+		return s.legacyRedeliver(ctx, lane, event.GetLaneSequence())
 	}
-	return stored.GetConfirmed() >= event.GetLaneSequence()
+	return res.GetEnded() // after an error, the sink asks again
+}
+
+// Redeliver implements gateway.Control.
+func (c control) Redeliver(ctx context.Context, req *nodev1.RedeliverRequest) (*nodev1.RedeliverResponse, error) {
+	shard, at := req.GetShard(), laneName(req.GetLane())
+	p, lane, err := (&admin{node: c.node}).laneOf(ctx, shard, at)
+	switch {
+	case isNoLane(err):
+		return &nodev1.RedeliverResponse{Ended: true}, nil
+	case p == nil || err != nil:
+		return nil, cmp.Or(err, c.errNotLeading(shard))
+	case !awaitsRedelivery(lane, req.GetSequence()):
+	case lane.GetStatus() == recordv1.Lane_ACTIVE:
+		err = p.Runtime.WakeLane(ctx, shard, at.Source, at.Destination)
+	default:
+		err = p.Runtime.UpdateLane(ctx, shard, &recordv1.LaneUpdate{
+			Source: protoref.Of(at.Source), Destination: protoref.Of(at.Destination), Change: &recordv1.LaneUpdate_Resume{Resume: true},
+		})
+	}
+	return &nodev1.RedeliverResponse{Ended: lane.GetConfirmed() >= req.GetSequence()}, err
+}
+
+// awaitsRedelivery reports whether a lane still has an event, and is either active or parked because that event's
+// outcome is unknown. Any other stop is left to an operator.
+func awaitsRedelivery(lane *recordv1.Lane, sequence uint64) bool {
+	if lane.GetStatus() == recordv1.Lane_ACTIVE {
+		return lane.GetConfirmed() < sequence
+	}
+	return lane.GetStatus() == recordv1.Lane_PARKED && lane.GetParkCode() == recordv1.Park_UNKNOWN_EFFECT && lane.GetConfirmed()+1 == sequence
+}
+
+func isNoLane(err error) bool {
+	e, ok := errors.AsType[*entity.Error](err)
+	return ok && e.Details[grpcerr.NoLaneDetail] != ""
 }
 
 // correctReply delivers the answer at which a lane is parked with the request's reply. It returns a warning about that.

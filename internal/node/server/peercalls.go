@@ -6,12 +6,16 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/shardmap"
+	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 // ask sends req to the named node. It calls "here" if that is the local node, and otherwise "there", which
 // makes the RPC. A caller that wants to reach a leader but knows of none passes an empty node name, and gets
 // a retryable error.
+//
+// Every call that a node makes on its own behalf must take this path, to a method for nodes. A node has no token, and
+// its caller's token may lack the permission of any other admin method.
 func ask[Req, Resp any](ctx context.Context, n *Server, node string, req *Req,
 	here func(control, context.Context, *Req) (*Resp, error), there func(context.Context, string, *Req) (*Resp, error),
 ) (*Resp, error) {
@@ -39,6 +43,19 @@ func askLeader[Req, Resp any](ctx context.Context, n *Server, shard uint32, req 
 
 // control implements gateway.Control, which answers the calls of other nodes.
 type control struct{ node *Server }
+
+func (c control) errNotLeading(shard uint32) error {
+	return entity.Errorf(entity.NotExecuted, "node %s does not lead shard %d", c.node.ID, shard)
+}
+
+// ledStore returns a shard's store after a read barrier. It fails unless this node leads the shard.
+func (c control) ledStore(ctx context.Context, shard uint32) (*persistence.Store, error) {
+	store, err := (&admin{node: c.node}).storeIfLeading(ctx, shard)
+	if store == nil {
+		return nil, cmp.Or(err, c.errNotLeading(shard))
+	}
+	return store, nil
+}
 
 // Promise implements gateway.Control.
 func (c control) Promise(ctx context.Context, req *nodev1.PromiseRequest) (*nodev1.PromiseResponse, error) {
@@ -75,9 +92,9 @@ func (c control) Guarantee(context.Context, *nodev1.GuaranteeRequest) (*nodev1.G
 
 // LookupLanes implements gateway.Control.
 func (c control) LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error) {
-	store, err := (&admin{node: c.node}).storeIfLeading(ctx, req.GetShard())
-	if store == nil {
-		return nil, cmp.Or[error](err, entity.Errorf(entity.NotExecuted, "node %s does not lead shard %d", c.node.ID, req.GetShard()))
+	store, err := c.ledStore(ctx, req.GetShard())
+	if err != nil {
+		return nil, err
 	}
 	return c.node.Auditor.Ends(ctx, store, req)
 }

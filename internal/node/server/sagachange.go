@@ -4,7 +4,9 @@ import (
 	"context"
 
 	"writ/actors/entity"
+	"writ/internal/api/route"
 	"writ/internal/base/grpcerr"
+	"writ/internal/base/shardwalk"
 	"writ/internal/base/util/protoref"
 	"writ/internal/kinds/saga"
 	nodev1 "writ/proto/writ/node/v1"
@@ -34,7 +36,7 @@ func (a *admin) parentOf(ctx context.Context, req *nodev1.ChangeSagaRequest) (*s
 		return nil, nil
 	}
 	list := func(filter *nodev1.ListSagasRequest) ([]*nodev1.SagaInfo, error) {
-		return a.findSaga(asFirstHop(ctx), filter)
+		return a.findSaga(ctx, filter)
 	}
 	of := req.GetEntity()
 	found, err := list(&nodev1.ListSagasRequest{Tenant: of.GetTenant(), Kind: of.GetKind(), Id: of.GetId(), Saga: req.GetSaga(), States: saga.OpenStates()})
@@ -46,12 +48,19 @@ func (a *admin) parentOf(ctx context.Context, req *nodev1.ChangeSagaRequest) (*s
 
 // findSaga returns the saga that a filter names, if its entity has it.
 func (a *admin) findSaga(ctx context.Context, filter *nodev1.ListSagasRequest) ([]*nodev1.SagaInfo, error) {
+	shards, err := a.node.placedShards()
+	if err != nil {
+		return nil, err
+	}
 	of := entity.Ref{Tenant: filter.GetTenant(), Kind: filter.GetKind(), ID: filter.GetId()}
-	res, err := atOwner(ctx, a, of, func(shard uint32) (*nodev1.ListSagasResponse, error) {
+	res, err := shardwalk.Owner(ctx, shards, of, func(shard uint32) (*nodev1.ListSagasResponse, error) {
 		filter.Shard = shard
 		filter.After = nil
 		for {
-			page, err := a.ListSagas(ctx, filter)
+			page, err := a.node.shardSagas(ctx, filter)
+			if route.Unimplemented(err) {
+				page, err = a.legacyShardSagas(ctx, filter)
+			}
 			if len(page.GetSagas()) > 0 || len(page.GetNext()) == 0 {
 				return page, err
 			}

@@ -47,12 +47,32 @@ func (a *admin) ListSagas(ctx context.Context, req *nodev1.ListSagasRequest) (*n
 	if store == nil {
 		return forwardUnary(ctx, a, req.GetShard(), req, nodev1.AdminServiceClient.ListSagas)
 	}
+	res, err := a.node.listSagas(store, req)
+	return res, grpcerr.ToStatus(err)
+}
+
+// shardSagas asks a shard's leader for a page of its sagas, on this node's own behalf.
+func (s *Server) shardSagas(ctx context.Context, filter *nodev1.ListSagasRequest) (*nodev1.ListSagasResponse, error) {
+	req := &nodev1.ShardSagasRequest{ClusterId: s.ClusterID(), Request: filter}
+	return askLeader(ctx, s, filter.GetShard(), req, control.ShardSagas, s.Peers.ShardSagas)
+}
+
+// ShardSagas implements gateway.Control.
+func (c control) ShardSagas(ctx context.Context, req *nodev1.ShardSagasRequest) (*nodev1.ListSagasResponse, error) {
+	store, err := c.ledStore(ctx, req.GetRequest().GetShard())
+	if err != nil {
+		return nil, err
+	}
+	return c.node.listSagas(store, req.GetRequest())
+}
+
+func (s *Server) listSagas(store *persistence.Store, req *nodev1.ListSagasRequest) (*nodev1.ListSagasResponse, error) {
 	l := sagaListing{
-		store: store, registry: a.node.Registry, restore: a.node.Parts().Restore(), now: a.node.Clocks.ClusterTime(),
+		store: store, registry: s.Registry, restore: s.Parts().Restore(), now: s.Clocks.ClusterTime(),
 		req: req, counts: map[string]*nodev1.SagaCount{},
 	}
 	if err := l.run(); err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, err
 	}
 	return &l.res, nil
 }

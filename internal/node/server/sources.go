@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"writ/internal/api/route"
 	"writ/internal/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -28,12 +29,20 @@ func (s *sourceService) remainingRecords(ctx context.Context, name string) *uint
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	reader, _ := s.node.Table.Leader(s.node.Table.Map().Locate(s.node.Sources.Intake(name)))
-	a := &admin{node: s.node}
-	res, err := a.ListDefinitions(ctx, &nodev1.ListDefinitionsRequest{Class: nodev1.Definition_SOURCE, Name: name, Node: reader})
-	if err != nil || len(res.GetDefinitions()) == 0 {
+	req := &nodev1.SourceBacklogRequest{ClusterId: s.node.ClusterID(), Source: name}
+	res, err := ask(ctx, s.node, reader, req, control.SourceBacklog, s.node.Peers.SourceBacklog)
+	switch {
+	case route.Unimplemented(err):
+		return s.node.legacySourceBacklog(ctx, reader, name)
+	case err != nil:
 		return nil
 	}
-	return res.GetDefinitions()[0].RemainingRecords
+	return res.RemainingRecords
+}
+
+// SourceBacklog implements gateway.Control.
+func (c control) SourceBacklog(_ context.Context, req *nodev1.SourceBacklogRequest) (*nodev1.SourceBacklogResponse, error) {
+	return &nodev1.SourceBacklogResponse{RemainingRecords: c.node.Sources.RemainingRecords(req.GetSource())}, nil
 }
 
 // Retry implements SourceService.

@@ -340,7 +340,11 @@ type CheckAppRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	App   string                 `protobuf:"bytes,1,opt,name=app,proto3" json:"app,omitempty"`
 	// The next version, or unset for a removal.
-	Version       *AppVersion `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
+	Version *AppVersion `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
+	// Also compare the change with the cluster's data, and fill in CheckAppResponse.data.
+	CheckData bool `protobuf:"varint,3,opt,name=check_data,json=checkData,proto3" json:"check_data,omitempty"`
+	// With check_data: do not read the stored states, tables and journals.
+	SkipCount     bool `protobuf:"varint,4,opt,name=skip_count,json=skipCount,proto3" json:"skip_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -389,10 +393,27 @@ func (x *CheckAppRequest) GetVersion() *AppVersion {
 	return nil
 }
 
-// CheckAppResponse is empty for a change that Deploy refuses in any case.
+func (x *CheckAppRequest) GetCheckData() bool {
+	if x != nil {
+		return x.CheckData
+	}
+	return false
+}
+
+func (x *CheckAppRequest) GetSkipCount() bool {
+	if x != nil {
+		return x.SkipCount
+	}
+	return false
+}
+
+// CheckAppResponse has no findings for a change that Deploy refuses in any case.
 type CheckAppResponse struct {
-	state         protoimpl.MessageState      `protogen:"open.v1"`
-	Findings      []*CheckAppResponse_Finding `protobuf:"bytes,1,rep,name=findings,proto3" json:"findings,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The effects on sinks, sources and other apps.
+	Findings []*CheckAppResponse_Finding `protobuf:"bytes,1,rep,name=findings,proto3" json:"findings,omitempty"`
+	// Set if the request has check_data, unless this node or a shard's leader runs a version before 0.12.0.
+	Data          *CheckAppResponse_Data `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -430,6 +451,13 @@ func (*CheckAppResponse) Descriptor() ([]byte, []int) {
 func (x *CheckAppResponse) GetFindings() []*CheckAppResponse_Finding {
 	if x != nil {
 		return x.Findings
+	}
+	return nil
+}
+
+func (x *CheckAppResponse) GetData() *CheckAppResponse_Data {
+	if x != nil {
+		return x.Data
 	}
 	return nil
 }
@@ -793,10 +821,13 @@ func (x *NodeApps) GetConnections() []*WorkerInfo {
 }
 
 type CheckAppResponse_Finding struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Breaks        bool                   `protobuf:"varint,1,opt,name=breaks,proto3" json:"breaks,omitempty"`
-	Subject       string                 `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
-	Text          string                 `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Breaks  bool                   `protobuf:"varint,1,opt,name=breaks,proto3" json:"breaks,omitempty"`
+	Subject string                 `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
+	Text    string                 `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
+	// Another kind has the name of the subject.
+	NameTaken     bool                     `protobuf:"varint,4,opt,name=name_taken,json=nameTaken,proto3" json:"name_taken,omitempty"`
+	Affects       *CheckAppResponse_Amount `protobuf:"bytes,5,opt,name=affects,proto3" json:"affects,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -852,6 +883,195 @@ func (x *CheckAppResponse_Finding) GetText() string {
 	return ""
 }
 
+func (x *CheckAppResponse_Finding) GetNameTaken() bool {
+	if x != nil {
+		return x.NameTaken
+	}
+	return false
+}
+
+func (x *CheckAppResponse_Finding) GetAffects() *CheckAppResponse_Amount {
+	if x != nil {
+		return x.Affects
+	}
+	return nil
+}
+
+// Amount counts the data that a change can affect.
+type CheckAppResponse_Amount struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Timers         uint64                 `protobuf:"varint,1,opt,name=timers,proto3" json:"timers,omitempty"`
+	Events         uint64                 `protobuf:"varint,2,opt,name=events,proto3" json:"events,omitempty"`
+	States         uint64                 `protobuf:"varint,3,opt,name=states,proto3" json:"states,omitempty"`
+	Tables         uint64                 `protobuf:"varint,4,opt,name=tables,proto3" json:"tables,omitempty"`
+	JournalEntries uint64                 `protobuf:"varint,5,opt,name=journal_entries,json=journalEntries,proto3" json:"journal_entries,omitempty"`
+	Jobs           uint64                 `protobuf:"varint,6,opt,name=jobs,proto3" json:"jobs,omitempty"`
+	Sagas          uint64                 `protobuf:"varint,7,opt,name=sagas,proto3" json:"sagas,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *CheckAppResponse_Amount) Reset() {
+	*x = CheckAppResponse_Amount{}
+	mi := &file_writ_node_v1_apps_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckAppResponse_Amount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckAppResponse_Amount) ProtoMessage() {}
+
+func (x *CheckAppResponse_Amount) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_apps_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckAppResponse_Amount.ProtoReflect.Descriptor instead.
+func (*CheckAppResponse_Amount) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_apps_proto_rawDescGZIP(), []int{5, 1}
+}
+
+func (x *CheckAppResponse_Amount) GetTimers() uint64 {
+	if x != nil {
+		return x.Timers
+	}
+	return 0
+}
+
+func (x *CheckAppResponse_Amount) GetEvents() uint64 {
+	if x != nil {
+		return x.Events
+	}
+	return 0
+}
+
+func (x *CheckAppResponse_Amount) GetStates() uint64 {
+	if x != nil {
+		return x.States
+	}
+	return 0
+}
+
+func (x *CheckAppResponse_Amount) GetTables() uint64 {
+	if x != nil {
+		return x.Tables
+	}
+	return 0
+}
+
+func (x *CheckAppResponse_Amount) GetJournalEntries() uint64 {
+	if x != nil {
+		return x.JournalEntries
+	}
+	return 0
+}
+
+func (x *CheckAppResponse_Amount) GetJobs() uint64 {
+	if x != nil {
+		return x.Jobs
+	}
+	return 0
+}
+
+func (x *CheckAppResponse_Amount) GetSagas() uint64 {
+	if x != nil {
+		return x.Sagas
+	}
+	return 0
+}
+
+// Data is the result of comparing a change with the history of schemas, the contract, and all that is stored or
+// waiting. Without the permission "view", it names no entity, job or tenant, and quotes no value.
+type CheckAppResponse_Data struct {
+	state    protoimpl.MessageState      `protogen:"open.v1"`
+	Findings []*CheckAppResponse_Finding `protobuf:"bytes,1,rep,name=findings,proto3" json:"findings,omitempty"`
+	// Only some of a shard's waiting events were read.
+	Partial bool `protobuf:"varint,2,opt,name=partial,proto3" json:"partial,omitempty"`
+	// The version as the cluster can store it.
+	Version *AppVersion `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`
+	// The kinds whose stored values were tested against the version's types.
+	TestedKinds []string `protobuf:"bytes,4,rep,name=tested_kinds,json=testedKinds,proto3" json:"tested_kinds,omitempty"`
+	// For a removal, which has nothing else: the number of open sagas that need the app's kinds.
+	OpenSagas     uint64 `protobuf:"varint,5,opt,name=open_sagas,json=openSagas,proto3" json:"open_sagas,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckAppResponse_Data) Reset() {
+	*x = CheckAppResponse_Data{}
+	mi := &file_writ_node_v1_apps_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckAppResponse_Data) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckAppResponse_Data) ProtoMessage() {}
+
+func (x *CheckAppResponse_Data) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_apps_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckAppResponse_Data.ProtoReflect.Descriptor instead.
+func (*CheckAppResponse_Data) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_apps_proto_rawDescGZIP(), []int{5, 2}
+}
+
+func (x *CheckAppResponse_Data) GetFindings() []*CheckAppResponse_Finding {
+	if x != nil {
+		return x.Findings
+	}
+	return nil
+}
+
+func (x *CheckAppResponse_Data) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
+}
+
+func (x *CheckAppResponse_Data) GetVersion() *AppVersion {
+	if x != nil {
+		return x.Version
+	}
+	return nil
+}
+
+func (x *CheckAppResponse_Data) GetTestedKinds() []string {
+	if x != nil {
+		return x.TestedKinds
+	}
+	return nil
+}
+
+func (x *CheckAppResponse_Data) GetOpenSagas() uint64 {
+	if x != nil {
+		return x.OpenSagas
+	}
+	return 0
+}
+
 var File_writ_node_v1_apps_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_apps_proto_rawDesc = "" +
@@ -879,16 +1099,39 @@ const file_writ_node_v1_apps_proto_rawDesc = "" +
 	"\adry_run\x18\x06 \x01(\bR\x06dryRunB\b\n" +
 	"\x06change\"(\n" +
 	"\x0eDeployResponse\x12\x16\n" +
-	"\x06behind\x18\x01 \x03(\tR\x06behind\"W\n" +
+	"\x06behind\x18\x01 \x03(\tR\x06behind\"\x95\x01\n" +
 	"\x0fCheckAppRequest\x12\x10\n" +
 	"\x03app\x18\x01 \x01(\tR\x03app\x122\n" +
-	"\aversion\x18\x02 \x01(\v2\x18.writ.node.v1.AppVersionR\aversion\"\xa7\x01\n" +
+	"\aversion\x18\x02 \x01(\v2\x18.writ.node.v1.AppVersionR\aversion\x12\x1d\n" +
+	"\n" +
+	"check_data\x18\x03 \x01(\bR\tcheckData\x12\x1d\n" +
+	"\n" +
+	"skip_count\x18\x04 \x01(\bR\tskipCount\"\xdc\x05\n" +
 	"\x10CheckAppResponse\x12B\n" +
-	"\bfindings\x18\x01 \x03(\v2&.writ.node.v1.CheckAppResponse.FindingR\bfindings\x1aO\n" +
+	"\bfindings\x18\x01 \x03(\v2&.writ.node.v1.CheckAppResponse.FindingR\bfindings\x127\n" +
+	"\x04data\x18\x02 \x01(\v2#.writ.node.v1.CheckAppResponse.DataR\x04data\x1a\xaf\x01\n" +
 	"\aFinding\x12\x16\n" +
 	"\x06breaks\x18\x01 \x01(\bR\x06breaks\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x12\n" +
-	"\x04text\x18\x03 \x01(\tR\x04text\"I\n" +
+	"\x04text\x18\x03 \x01(\tR\x04text\x12\x1d\n" +
+	"\n" +
+	"name_taken\x18\x04 \x01(\bR\tnameTaken\x12?\n" +
+	"\aaffects\x18\x05 \x01(\v2%.writ.node.v1.CheckAppResponse.AmountR\aaffects\x1a\xbb\x01\n" +
+	"\x06Amount\x12\x16\n" +
+	"\x06timers\x18\x01 \x01(\x04R\x06timers\x12\x16\n" +
+	"\x06events\x18\x02 \x01(\x04R\x06events\x12\x16\n" +
+	"\x06states\x18\x03 \x01(\x04R\x06states\x12\x16\n" +
+	"\x06tables\x18\x04 \x01(\x04R\x06tables\x12'\n" +
+	"\x0fjournal_entries\x18\x05 \x01(\x04R\x0ejournalEntries\x12\x12\n" +
+	"\x04jobs\x18\x06 \x01(\x04R\x04jobs\x12\x14\n" +
+	"\x05sagas\x18\a \x01(\x04R\x05sagas\x1a\xda\x01\n" +
+	"\x04Data\x12B\n" +
+	"\bfindings\x18\x01 \x03(\v2&.writ.node.v1.CheckAppResponse.FindingR\bfindings\x12\x18\n" +
+	"\apartial\x18\x02 \x01(\bR\apartial\x122\n" +
+	"\aversion\x18\x03 \x01(\v2\x18.writ.node.v1.AppVersionR\aversion\x12!\n" +
+	"\ftested_kinds\x18\x04 \x03(\tR\vtestedKinds\x12\x1d\n" +
+	"\n" +
+	"open_sagas\x18\x05 \x01(\x04R\topenSagas\"I\n" +
 	"\x0fListAppsRequest\x12\x1c\n" +
 	"\tmanifests\x18\x01 \x01(\bR\tmanifests\x12\x18\n" +
 	"\aworkers\x18\x02 \x01(\bR\aworkers\"\xa0\x01\n" +
@@ -948,7 +1191,7 @@ func file_writ_node_v1_apps_proto_rawDescGZIP() []byte {
 	return file_writ_node_v1_apps_proto_rawDescData
 }
 
-var file_writ_node_v1_apps_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_writ_node_v1_apps_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_writ_node_v1_apps_proto_goTypes = []any{
 	(*App)(nil),                      // 0: writ.node.v1.App
 	(*AppVersion)(nil),               // 1: writ.node.v1.AppVersion
@@ -962,12 +1205,14 @@ var file_writ_node_v1_apps_proto_goTypes = []any{
 	(*WorkerInfo)(nil),               // 9: writ.node.v1.WorkerInfo
 	(*NodeApps)(nil),                 // 10: writ.node.v1.NodeApps
 	(*CheckAppResponse_Finding)(nil), // 11: writ.node.v1.CheckAppResponse.Finding
-	nil,                              // 12: writ.node.v1.ListAppsResponse.AppsEntry
-	nil,                              // 13: writ.node.v1.AppInfo.CurrentWorkersEntry
-	nil,                              // 14: writ.node.v1.AppInfo.NextWorkersEntry
-	nil,                              // 15: writ.node.v1.AppInfo.ProblemsEntry
-	nil,                              // 16: writ.node.v1.NodeApps.WorkersEntry
-	nil,                              // 17: writ.node.v1.NodeApps.ProblemsEntry
+	(*CheckAppResponse_Amount)(nil),  // 12: writ.node.v1.CheckAppResponse.Amount
+	(*CheckAppResponse_Data)(nil),    // 13: writ.node.v1.CheckAppResponse.Data
+	nil,                              // 14: writ.node.v1.ListAppsResponse.AppsEntry
+	nil,                              // 15: writ.node.v1.AppInfo.CurrentWorkersEntry
+	nil,                              // 16: writ.node.v1.AppInfo.NextWorkersEntry
+	nil,                              // 17: writ.node.v1.AppInfo.ProblemsEntry
+	nil,                              // 18: writ.node.v1.NodeApps.WorkersEntry
+	nil,                              // 19: writ.node.v1.NodeApps.ProblemsEntry
 }
 var file_writ_node_v1_apps_proto_depIdxs = []int32{
 	1,  // 0: writ.node.v1.App.previous:type_name -> writ.node.v1.AppVersion
@@ -976,21 +1221,25 @@ var file_writ_node_v1_apps_proto_depIdxs = []int32{
 	1,  // 3: writ.node.v1.DeployRequest.version:type_name -> writ.node.v1.AppVersion
 	1,  // 4: writ.node.v1.CheckAppRequest.version:type_name -> writ.node.v1.AppVersion
 	11, // 5: writ.node.v1.CheckAppResponse.findings:type_name -> writ.node.v1.CheckAppResponse.Finding
-	12, // 6: writ.node.v1.ListAppsResponse.apps:type_name -> writ.node.v1.ListAppsResponse.AppsEntry
-	0,  // 7: writ.node.v1.AppInfo.app:type_name -> writ.node.v1.App
-	13, // 8: writ.node.v1.AppInfo.current_workers:type_name -> writ.node.v1.AppInfo.CurrentWorkersEntry
-	14, // 9: writ.node.v1.AppInfo.next_workers:type_name -> writ.node.v1.AppInfo.NextWorkersEntry
-	15, // 10: writ.node.v1.AppInfo.problems:type_name -> writ.node.v1.AppInfo.ProblemsEntry
-	9,  // 11: writ.node.v1.AppInfo.workers:type_name -> writ.node.v1.WorkerInfo
-	16, // 12: writ.node.v1.NodeApps.workers:type_name -> writ.node.v1.NodeApps.WorkersEntry
-	17, // 13: writ.node.v1.NodeApps.problems:type_name -> writ.node.v1.NodeApps.ProblemsEntry
-	9,  // 14: writ.node.v1.NodeApps.connections:type_name -> writ.node.v1.WorkerInfo
-	8,  // 15: writ.node.v1.ListAppsResponse.AppsEntry.value:type_name -> writ.node.v1.AppInfo
-	16, // [16:16] is the sub-list for method output_type
-	16, // [16:16] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	13, // 6: writ.node.v1.CheckAppResponse.data:type_name -> writ.node.v1.CheckAppResponse.Data
+	14, // 7: writ.node.v1.ListAppsResponse.apps:type_name -> writ.node.v1.ListAppsResponse.AppsEntry
+	0,  // 8: writ.node.v1.AppInfo.app:type_name -> writ.node.v1.App
+	15, // 9: writ.node.v1.AppInfo.current_workers:type_name -> writ.node.v1.AppInfo.CurrentWorkersEntry
+	16, // 10: writ.node.v1.AppInfo.next_workers:type_name -> writ.node.v1.AppInfo.NextWorkersEntry
+	17, // 11: writ.node.v1.AppInfo.problems:type_name -> writ.node.v1.AppInfo.ProblemsEntry
+	9,  // 12: writ.node.v1.AppInfo.workers:type_name -> writ.node.v1.WorkerInfo
+	18, // 13: writ.node.v1.NodeApps.workers:type_name -> writ.node.v1.NodeApps.WorkersEntry
+	19, // 14: writ.node.v1.NodeApps.problems:type_name -> writ.node.v1.NodeApps.ProblemsEntry
+	9,  // 15: writ.node.v1.NodeApps.connections:type_name -> writ.node.v1.WorkerInfo
+	12, // 16: writ.node.v1.CheckAppResponse.Finding.affects:type_name -> writ.node.v1.CheckAppResponse.Amount
+	11, // 17: writ.node.v1.CheckAppResponse.Data.findings:type_name -> writ.node.v1.CheckAppResponse.Finding
+	1,  // 18: writ.node.v1.CheckAppResponse.Data.version:type_name -> writ.node.v1.AppVersion
+	8,  // 19: writ.node.v1.ListAppsResponse.AppsEntry.value:type_name -> writ.node.v1.AppInfo
+	20, // [20:20] is the sub-list for method output_type
+	20, // [20:20] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_apps_proto_init() }
@@ -1008,7 +1257,7 @@ func file_writ_node_v1_apps_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_apps_proto_rawDesc), len(file_writ_node_v1_apps_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   18,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -156,7 +156,7 @@ func (x Split_Phase) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Split_Phase.Descriptor instead.
 func (Split_Phase) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{19, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{29, 0}
 }
 
 type NodeEntry_State int32
@@ -211,7 +211,7 @@ func (x NodeEntry_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NodeEntry_State.Descriptor instead.
 func (NodeEntry_State) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{23, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{33, 0}
 }
 
 type ChangeLaneRequest_Verb int32
@@ -269,7 +269,7 @@ func (x ChangeLaneRequest_Verb) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeLaneRequest_Verb.Descriptor instead.
 func (ChangeLaneRequest_Verb) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{76, 0}
 }
 
 type ChangeTimerRequest_Action int32
@@ -327,7 +327,7 @@ func (x ChangeTimerRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeTimerRequest_Action.Descriptor instead.
 func (ChangeTimerRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{81, 0}
 }
 
 // ForwardRequest is one client call, checked by the gateway that accepted it.
@@ -1879,6 +1879,549 @@ func (x *ReportResponse) GetApps() *NodeApps {
 	return nil
 }
 
+// RedeliverRequest names an event, and the shard of its emitter.
+type RedeliverRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Shard         uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
+	Lane          *LaneName              `protobuf:"bytes,3,opt,name=lane,proto3" json:"lane,omitempty"`
+	Sequence      uint64                 `protobuf:"varint,4,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RedeliverRequest) Reset() {
+	*x = RedeliverRequest{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RedeliverRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RedeliverRequest) ProtoMessage() {}
+
+func (x *RedeliverRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RedeliverRequest.ProtoReflect.Descriptor instead.
+func (*RedeliverRequest) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *RedeliverRequest) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *RedeliverRequest) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *RedeliverRequest) GetLane() *LaneName {
+	if x != nil {
+		return x.Lane
+	}
+	return nil
+}
+
+func (x *RedeliverRequest) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+type RedeliverResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The event has been confirmed, or its lane does not exist.
+	Ended         bool `protobuf:"varint,1,opt,name=ended,proto3" json:"ended,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RedeliverResponse) Reset() {
+	*x = RedeliverResponse{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RedeliverResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RedeliverResponse) ProtoMessage() {}
+
+func (x *RedeliverResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RedeliverResponse.ProtoReflect.Descriptor instead.
+func (*RedeliverResponse) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *RedeliverResponse) GetEnded() bool {
+	if x != nil {
+		return x.Ended
+	}
+	return false
+}
+
+type RaiseFormatRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Shard         uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RaiseFormatRequest) Reset() {
+	*x = RaiseFormatRequest{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RaiseFormatRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RaiseFormatRequest) ProtoMessage() {}
+
+func (x *RaiseFormatRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RaiseFormatRequest.ProtoReflect.Descriptor instead.
+func (*RaiseFormatRequest) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *RaiseFormatRequest) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *RaiseFormatRequest) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+type RaiseFormatResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RaiseFormatResponse) Reset() {
+	*x = RaiseFormatResponse{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RaiseFormatResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RaiseFormatResponse) ProtoMessage() {}
+
+func (x *RaiseFormatResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RaiseFormatResponse.ProtoReflect.Descriptor instead.
+func (*RaiseFormatResponse) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{21}
+}
+
+type ShardSagasRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Request       *ListSagasRequest      `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShardSagasRequest) Reset() {
+	*x = ShardSagasRequest{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShardSagasRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShardSagasRequest) ProtoMessage() {}
+
+func (x *ShardSagasRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShardSagasRequest.ProtoReflect.Descriptor instead.
+func (*ShardSagasRequest) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *ShardSagasRequest) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *ShardSagasRequest) GetRequest() *ListSagasRequest {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+type CountWaitingRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Shard         uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CountWaitingRequest) Reset() {
+	*x = CountWaitingRequest{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CountWaitingRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CountWaitingRequest) ProtoMessage() {}
+
+func (x *CountWaitingRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CountWaitingRequest.ProtoReflect.Descriptor instead.
+func (*CountWaitingRequest) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *CountWaitingRequest) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *CountWaitingRequest) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+type CountWaitingResponse struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Counts []*WaitingCount        `protobuf:"bytes,1,rep,name=counts,proto3" json:"counts,omitempty"`
+	// The number of events that were counted if the shard may have more, and otherwise 0.
+	EventLimit    uint32 `protobuf:"varint,2,opt,name=event_limit,json=eventLimit,proto3" json:"event_limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CountWaitingResponse) Reset() {
+	*x = CountWaitingResponse{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CountWaitingResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CountWaitingResponse) ProtoMessage() {}
+
+func (x *CountWaitingResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CountWaitingResponse.ProtoReflect.Descriptor instead.
+func (*CountWaitingResponse) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *CountWaitingResponse) GetCounts() []*WaitingCount {
+	if x != nil {
+		return x.Counts
+	}
+	return nil
+}
+
+func (x *CountWaitingResponse) GetEventLimit() uint32 {
+	if x != nil {
+		return x.EventLimit
+	}
+	return 0
+}
+
+// WaitingCount is the number of timers and events that carry one message type from one kind to another.
+type WaitingCount struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Message string                 `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
+	// The kind or sink that will handle them.
+	Kind   string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	Sender string `protobuf:"bytes,3,opt,name=sender,proto3" json:"sender,omitempty"`
+	// They need the handler of a command, not that of an event.
+	Command       bool   `protobuf:"varint,4,opt,name=command,proto3" json:"command,omitempty"`
+	Timers        uint64 `protobuf:"varint,5,opt,name=timers,proto3" json:"timers,omitempty"`
+	Events        uint64 `protobuf:"varint,6,opt,name=events,proto3" json:"events,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WaitingCount) Reset() {
+	*x = WaitingCount{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WaitingCount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WaitingCount) ProtoMessage() {}
+
+func (x *WaitingCount) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WaitingCount.ProtoReflect.Descriptor instead.
+func (*WaitingCount) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *WaitingCount) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *WaitingCount) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *WaitingCount) GetSender() string {
+	if x != nil {
+		return x.Sender
+	}
+	return ""
+}
+
+func (x *WaitingCount) GetCommand() bool {
+	if x != nil {
+		return x.Command
+	}
+	return false
+}
+
+func (x *WaitingCount) GetTimers() uint64 {
+	if x != nil {
+		return x.Timers
+	}
+	return 0
+}
+
+func (x *WaitingCount) GetEvents() uint64 {
+	if x != nil {
+		return x.Events
+	}
+	return 0
+}
+
+type SourceBacklogRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Source        string                 `protobuf:"bytes,2,opt,name=source,proto3" json:"source,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SourceBacklogRequest) Reset() {
+	*x = SourceBacklogRequest{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SourceBacklogRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SourceBacklogRequest) ProtoMessage() {}
+
+func (x *SourceBacklogRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SourceBacklogRequest.ProtoReflect.Descriptor instead.
+func (*SourceBacklogRequest) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *SourceBacklogRequest) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *SourceBacklogRequest) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+type SourceBacklogResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Unset if the number is unknown.
+	RemainingRecords *uint64 `protobuf:"varint,1,opt,name=remaining_records,json=remainingRecords,proto3,oneof" json:"remaining_records,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *SourceBacklogResponse) Reset() {
+	*x = SourceBacklogResponse{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SourceBacklogResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SourceBacklogResponse) ProtoMessage() {}
+
+func (x *SourceBacklogResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SourceBacklogResponse.ProtoReflect.Descriptor instead.
+func (*SourceBacklogResponse) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *SourceBacklogResponse) GetRemainingRecords() uint64 {
+	if x != nil && x.RemainingRecords != nil {
+		return *x.RemainingRecords
+	}
+	return 0
+}
+
 // MetaState is the content of the meta group. A field must stay unset until the active format
 // is one that has it: a node cannot apply a Patch to a field that it does not know.
 type MetaState struct {
@@ -1933,7 +2476,7 @@ type MetaState struct {
 
 func (x *MetaState) Reset() {
 	*x = MetaState{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[18]
+	mi := &file_writ_node_v1_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1945,7 +2488,7 @@ func (x *MetaState) String() string {
 func (*MetaState) ProtoMessage() {}
 
 func (x *MetaState) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[18]
+	mi := &file_writ_node_v1_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1958,7 +2501,7 @@ func (x *MetaState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetaState.ProtoReflect.Descriptor instead.
 func (*MetaState) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{18}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *MetaState) GetClusterId() string {
@@ -2147,7 +2690,7 @@ type Split struct {
 
 func (x *Split) Reset() {
 	*x = Split{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[19]
+	mi := &file_writ_node_v1_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2159,7 +2702,7 @@ func (x *Split) String() string {
 func (*Split) ProtoMessage() {}
 
 func (x *Split) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[19]
+	mi := &file_writ_node_v1_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2172,7 +2715,7 @@ func (x *Split) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Split.ProtoReflect.Descriptor instead.
 func (*Split) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{19}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Split) GetParent() uint32 {
@@ -2224,7 +2767,7 @@ type CrashCount struct {
 
 func (x *CrashCount) Reset() {
 	*x = CrashCount{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[20]
+	mi := &file_writ_node_v1_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2236,7 +2779,7 @@ func (x *CrashCount) String() string {
 func (*CrashCount) ProtoMessage() {}
 
 func (x *CrashCount) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[20]
+	mi := &file_writ_node_v1_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2249,7 +2792,7 @@ func (x *CrashCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CrashCount.ProtoReflect.Descriptor instead.
 func (*CrashCount) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{20}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CrashCount) GetWhat() string {
@@ -2292,7 +2835,7 @@ type BackupTimes struct {
 
 func (x *BackupTimes) Reset() {
 	*x = BackupTimes{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[21]
+	mi := &file_writ_node_v1_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2304,7 +2847,7 @@ func (x *BackupTimes) String() string {
 func (*BackupTimes) ProtoMessage() {}
 
 func (x *BackupTimes) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[21]
+	mi := &file_writ_node_v1_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2317,7 +2860,7 @@ func (x *BackupTimes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupTimes.ProtoReflect.Descriptor instead.
 func (*BackupTimes) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{21}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *BackupTimes) GetBackup() int64 {
@@ -2347,7 +2890,7 @@ type PausedDestination struct {
 
 func (x *PausedDestination) Reset() {
 	*x = PausedDestination{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[22]
+	mi := &file_writ_node_v1_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2359,7 +2902,7 @@ func (x *PausedDestination) String() string {
 func (*PausedDestination) ProtoMessage() {}
 
 func (x *PausedDestination) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[22]
+	mi := &file_writ_node_v1_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2372,7 +2915,7 @@ func (x *PausedDestination) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PausedDestination.ProtoReflect.Descriptor instead.
 func (*PausedDestination) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{22}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PausedDestination) GetTenant() string {
@@ -2417,7 +2960,7 @@ type NodeEntry struct {
 
 func (x *NodeEntry) Reset() {
 	*x = NodeEntry{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[23]
+	mi := &file_writ_node_v1_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2429,7 +2972,7 @@ func (x *NodeEntry) String() string {
 func (*NodeEntry) ProtoMessage() {}
 
 func (x *NodeEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[23]
+	mi := &file_writ_node_v1_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2442,7 +2985,7 @@ func (x *NodeEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeEntry.ProtoReflect.Descriptor instead.
 func (*NodeEntry) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{23}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *NodeEntry) GetName() string {
@@ -2504,7 +3047,7 @@ type ShardPlacement struct {
 
 func (x *ShardPlacement) Reset() {
 	*x = ShardPlacement{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[24]
+	mi := &file_writ_node_v1_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2516,7 +3059,7 @@ func (x *ShardPlacement) String() string {
 func (*ShardPlacement) ProtoMessage() {}
 
 func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[24]
+	mi := &file_writ_node_v1_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2529,7 +3072,7 @@ func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPlacement.ProtoReflect.Descriptor instead.
 func (*ShardPlacement) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{24}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ShardPlacement) GetShard() uint32 {
@@ -2614,7 +3157,7 @@ type ReplicaPlacement struct {
 
 func (x *ReplicaPlacement) Reset() {
 	*x = ReplicaPlacement{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[25]
+	mi := &file_writ_node_v1_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2626,7 +3169,7 @@ func (x *ReplicaPlacement) String() string {
 func (*ReplicaPlacement) ProtoMessage() {}
 
 func (x *ReplicaPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[25]
+	mi := &file_writ_node_v1_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2639,7 +3182,7 @@ func (x *ReplicaPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaPlacement.ProtoReflect.Descriptor instead.
 func (*ReplicaPlacement) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{25}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ReplicaPlacement) GetNode() string {
@@ -2679,7 +3222,7 @@ type Contract struct {
 
 func (x *Contract) Reset() {
 	*x = Contract{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[26]
+	mi := &file_writ_node_v1_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2691,7 +3234,7 @@ func (x *Contract) String() string {
 func (*Contract) ProtoMessage() {}
 
 func (x *Contract) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[26]
+	mi := &file_writ_node_v1_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2704,7 +3247,7 @@ func (x *Contract) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contract.ProtoReflect.Descriptor instead.
 func (*Contract) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{26}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Contract) GetWindow() int64 {
@@ -2744,7 +3287,7 @@ type MetaCommand struct {
 
 func (x *MetaCommand) Reset() {
 	*x = MetaCommand{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[27]
+	mi := &file_writ_node_v1_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2756,7 +3299,7 @@ func (x *MetaCommand) String() string {
 func (*MetaCommand) ProtoMessage() {}
 
 func (x *MetaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[27]
+	mi := &file_writ_node_v1_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2769,7 +3312,7 @@ func (x *MetaCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetaCommand.ProtoReflect.Descriptor instead.
 func (*MetaCommand) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{27}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *MetaCommand) GetBaseVersion() uint64 {
@@ -2810,7 +3353,7 @@ type Patch struct {
 
 func (x *Patch) Reset() {
 	*x = Patch{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[28]
+	mi := &file_writ_node_v1_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2822,7 +3365,7 @@ func (x *Patch) String() string {
 func (*Patch) ProtoMessage() {}
 
 func (x *Patch) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[28]
+	mi := &file_writ_node_v1_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2835,7 +3378,7 @@ func (x *Patch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Patch.ProtoReflect.Descriptor instead.
 func (*Patch) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{28}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Patch) GetFields() []*FieldPatch {
@@ -2864,7 +3407,7 @@ type FieldPatch struct {
 
 func (x *FieldPatch) Reset() {
 	*x = FieldPatch{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[29]
+	mi := &file_writ_node_v1_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2876,7 +3419,7 @@ func (x *FieldPatch) String() string {
 func (*FieldPatch) ProtoMessage() {}
 
 func (x *FieldPatch) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[29]
+	mi := &file_writ_node_v1_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2889,7 +3432,7 @@ func (x *FieldPatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FieldPatch.ProtoReflect.Descriptor instead.
 func (*FieldPatch) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{29}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *FieldPatch) GetNumber() int32 {
@@ -2940,7 +3483,7 @@ type ListRun struct {
 
 func (x *ListRun) Reset() {
 	*x = ListRun{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[30]
+	mi := &file_writ_node_v1_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2952,7 +3495,7 @@ func (x *ListRun) String() string {
 func (*ListRun) ProtoMessage() {}
 
 func (x *ListRun) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[30]
+	mi := &file_writ_node_v1_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2965,7 +3508,7 @@ func (x *ListRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRun.ProtoReflect.Descriptor instead.
 func (*ListRun) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{30}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ListRun) GetInserted() uint32 {
@@ -3003,7 +3546,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[31]
+	mi := &file_writ_node_v1_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3015,7 +3558,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[31]
+	mi := &file_writ_node_v1_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3028,7 +3571,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{31}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *StatusRequest) GetLinks() bool {
@@ -3065,7 +3608,7 @@ type StopCheck struct {
 
 func (x *StopCheck) Reset() {
 	*x = StopCheck{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[32]
+	mi := &file_writ_node_v1_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3077,7 +3620,7 @@ func (x *StopCheck) String() string {
 func (*StopCheck) ProtoMessage() {}
 
 func (x *StopCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[32]
+	mi := &file_writ_node_v1_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3090,7 +3633,7 @@ func (x *StopCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopCheck.ProtoReflect.Descriptor instead.
 func (*StopCheck) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *StopCheck) GetNode() string {
@@ -3129,7 +3672,7 @@ type StopReservation struct {
 
 func (x *StopReservation) Reset() {
 	*x = StopReservation{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[33]
+	mi := &file_writ_node_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3141,7 +3684,7 @@ func (x *StopReservation) String() string {
 func (*StopReservation) ProtoMessage() {}
 
 func (x *StopReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[33]
+	mi := &file_writ_node_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3154,7 +3697,7 @@ func (x *StopReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopReservation.ProtoReflect.Descriptor instead.
 func (*StopReservation) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{33}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *StopReservation) GetNumber() uint64 {
@@ -3198,7 +3741,7 @@ type ReserveStopRequest struct {
 
 func (x *ReserveStopRequest) Reset() {
 	*x = ReserveStopRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[34]
+	mi := &file_writ_node_v1_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3210,7 +3753,7 @@ func (x *ReserveStopRequest) String() string {
 func (*ReserveStopRequest) ProtoMessage() {}
 
 func (x *ReserveStopRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[34]
+	mi := &file_writ_node_v1_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3223,7 +3766,7 @@ func (x *ReserveStopRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveStopRequest.ProtoReflect.Descriptor instead.
 func (*ReserveStopRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{34}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ReserveStopRequest) GetNode() string {
@@ -3257,7 +3800,7 @@ type ReserveStopResponse struct {
 
 func (x *ReserveStopResponse) Reset() {
 	*x = ReserveStopResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[35]
+	mi := &file_writ_node_v1_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3269,7 +3812,7 @@ func (x *ReserveStopResponse) String() string {
 func (*ReserveStopResponse) ProtoMessage() {}
 
 func (x *ReserveStopResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[35]
+	mi := &file_writ_node_v1_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3282,7 +3825,7 @@ func (x *ReserveStopResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveStopResponse.ProtoReflect.Descriptor instead.
 func (*ReserveStopResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{35}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ReserveStopResponse) GetCheck() *StopCheck {
@@ -3313,7 +3856,7 @@ type KindSchema struct {
 
 func (x *KindSchema) Reset() {
 	*x = KindSchema{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	mi := &file_writ_node_v1_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3325,7 +3868,7 @@ func (x *KindSchema) String() string {
 func (*KindSchema) ProtoMessage() {}
 
 func (x *KindSchema) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	mi := &file_writ_node_v1_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3338,7 +3881,7 @@ func (x *KindSchema) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindSchema.ProtoReflect.Descriptor instead.
 func (*KindSchema) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{36}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *KindSchema) GetState() string {
@@ -3421,7 +3964,7 @@ type KindOptions struct {
 
 func (x *KindOptions) Reset() {
 	*x = KindOptions{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	mi := &file_writ_node_v1_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3433,7 +3976,7 @@ func (x *KindOptions) String() string {
 func (*KindOptions) ProtoMessage() {}
 
 func (x *KindOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	mi := &file_writ_node_v1_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3446,7 +3989,7 @@ func (x *KindOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindOptions.ProtoReflect.Descriptor instead.
 func (*KindOptions) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{37}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *KindOptions) GetWindow() int64 {
@@ -3543,7 +4086,7 @@ type SchemaHistory struct {
 
 func (x *SchemaHistory) Reset() {
 	*x = SchemaHistory{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[38]
+	mi := &file_writ_node_v1_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3555,7 +4098,7 @@ func (x *SchemaHistory) String() string {
 func (*SchemaHistory) ProtoMessage() {}
 
 func (x *SchemaHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[38]
+	mi := &file_writ_node_v1_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3568,7 +4111,7 @@ func (x *SchemaHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SchemaHistory.ProtoReflect.Descriptor instead.
 func (*SchemaHistory) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{38}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *SchemaHistory) GetPrograms() map[string]*ProgramHistory {
@@ -3618,7 +4161,7 @@ type ProgramHistory struct {
 
 func (x *ProgramHistory) Reset() {
 	*x = ProgramHistory{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[39]
+	mi := &file_writ_node_v1_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3630,7 +4173,7 @@ func (x *ProgramHistory) String() string {
 func (*ProgramHistory) ProtoMessage() {}
 
 func (x *ProgramHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[39]
+	mi := &file_writ_node_v1_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3643,7 +4186,7 @@ func (x *ProgramHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProgramHistory.ProtoReflect.Descriptor instead.
 func (*ProgramHistory) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{39}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ProgramHistory) GetKinds() map[string]*KindHistory {
@@ -3700,7 +4243,7 @@ type KindHistory struct {
 
 func (x *KindHistory) Reset() {
 	*x = KindHistory{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[40]
+	mi := &file_writ_node_v1_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3712,7 +4255,7 @@ func (x *KindHistory) String() string {
 func (*KindHistory) ProtoMessage() {}
 
 func (x *KindHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[40]
+	mi := &file_writ_node_v1_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3725,7 +4268,7 @@ func (x *KindHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindHistory.ProtoReflect.Descriptor instead.
 func (*KindHistory) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{40}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *KindHistory) GetSchema() *KindSchema {
@@ -3780,7 +4323,7 @@ type GetSchemaHistoryRequest struct {
 
 func (x *GetSchemaHistoryRequest) Reset() {
 	*x = GetSchemaHistoryRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[41]
+	mi := &file_writ_node_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3792,7 +4335,7 @@ func (x *GetSchemaHistoryRequest) String() string {
 func (*GetSchemaHistoryRequest) ProtoMessage() {}
 
 func (x *GetSchemaHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[41]
+	mi := &file_writ_node_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3805,7 +4348,7 @@ func (x *GetSchemaHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSchemaHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetSchemaHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{41}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *GetSchemaHistoryRequest) GetCurrent() bool {
@@ -3829,7 +4372,7 @@ type GetSchemaHistoryResponse struct {
 
 func (x *GetSchemaHistoryResponse) Reset() {
 	*x = GetSchemaHistoryResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[42]
+	mi := &file_writ_node_v1_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3841,7 +4384,7 @@ func (x *GetSchemaHistoryResponse) String() string {
 func (*GetSchemaHistoryResponse) ProtoMessage() {}
 
 func (x *GetSchemaHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[42]
+	mi := &file_writ_node_v1_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3854,7 +4397,7 @@ func (x *GetSchemaHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSchemaHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetSchemaHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{42}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *GetSchemaHistoryResponse) GetHistory() *SchemaHistory {
@@ -3900,7 +4443,7 @@ type KindRecord struct {
 
 func (x *KindRecord) Reset() {
 	*x = KindRecord{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[43]
+	mi := &file_writ_node_v1_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3912,7 +4455,7 @@ func (x *KindRecord) String() string {
 func (*KindRecord) ProtoMessage() {}
 
 func (x *KindRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[43]
+	mi := &file_writ_node_v1_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3925,7 +4468,7 @@ func (x *KindRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindRecord.ProtoReflect.Descriptor instead.
 func (*KindRecord) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{43}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *KindRecord) GetSchema() *KindSchema {
@@ -3990,7 +4533,7 @@ type RecordKindsRequest struct {
 
 func (x *RecordKindsRequest) Reset() {
 	*x = RecordKindsRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[44]
+	mi := &file_writ_node_v1_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4002,7 +4545,7 @@ func (x *RecordKindsRequest) String() string {
 func (*RecordKindsRequest) ProtoMessage() {}
 
 func (x *RecordKindsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[44]
+	mi := &file_writ_node_v1_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4015,7 +4558,7 @@ func (x *RecordKindsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordKindsRequest.ProtoReflect.Descriptor instead.
 func (*RecordKindsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{44}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RecordKindsRequest) GetClusterId() string {
@@ -4079,7 +4622,7 @@ type RecordKindsResponse struct {
 
 func (x *RecordKindsResponse) Reset() {
 	*x = RecordKindsResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[45]
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4091,7 +4634,7 @@ func (x *RecordKindsResponse) String() string {
 func (*RecordKindsResponse) ProtoMessage() {}
 
 func (x *RecordKindsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[45]
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4104,7 +4647,7 @@ func (x *RecordKindsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordKindsResponse.ProtoReflect.Descriptor instead.
 func (*RecordKindsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{45}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RecordKindsResponse) GetVersion() uint64 {
@@ -4132,7 +4675,7 @@ type AcceptKindsRequest struct {
 
 func (x *AcceptKindsRequest) Reset() {
 	*x = AcceptKindsRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[46]
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4144,7 +4687,7 @@ func (x *AcceptKindsRequest) String() string {
 func (*AcceptKindsRequest) ProtoMessage() {}
 
 func (x *AcceptKindsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[46]
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4157,7 +4700,7 @@ func (x *AcceptKindsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptKindsRequest.ProtoReflect.Descriptor instead.
 func (*AcceptKindsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{46}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *AcceptKindsRequest) GetNode() string {
@@ -4185,7 +4728,7 @@ type AcceptKindsResponse struct {
 
 func (x *AcceptKindsResponse) Reset() {
 	*x = AcceptKindsResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[47]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4197,7 +4740,7 @@ func (x *AcceptKindsResponse) String() string {
 func (*AcceptKindsResponse) ProtoMessage() {}
 
 func (x *AcceptKindsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[47]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4210,7 +4753,7 @@ func (x *AcceptKindsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptKindsResponse.ProtoReflect.Descriptor instead.
 func (*AcceptKindsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *AcceptKindsResponse) GetChanges() []string {
@@ -4274,7 +4817,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[48]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4286,7 +4829,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[48]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4299,7 +4842,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{48}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *StatusResponse) GetNode() string {
@@ -4507,7 +5050,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4519,7 +5062,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4532,7 +5075,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ShardStatus) GetShard() uint32 {
@@ -4738,7 +5281,7 @@ type MemberStatus struct {
 
 func (x *MemberStatus) Reset() {
 	*x = MemberStatus{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4750,7 +5293,7 @@ func (x *MemberStatus) String() string {
 func (*MemberStatus) ProtoMessage() {}
 
 func (x *MemberStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4763,7 +5306,7 @@ func (x *MemberStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStatus.ProtoReflect.Descriptor instead.
 func (*MemberStatus) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *MemberStatus) GetName() string {
@@ -4852,7 +5395,7 @@ type AuditShardRequest struct {
 
 func (x *AuditShardRequest) Reset() {
 	*x = AuditShardRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[51]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4864,7 +5407,7 @@ func (x *AuditShardRequest) String() string {
 func (*AuditShardRequest) ProtoMessage() {}
 
 func (x *AuditShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[51]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4877,7 +5420,7 @@ func (x *AuditShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditShardRequest.ProtoReflect.Descriptor instead.
 func (*AuditShardRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *AuditShardRequest) GetShard() uint32 {
@@ -4938,7 +5481,7 @@ type AuditShardResponse struct {
 
 func (x *AuditShardResponse) Reset() {
 	*x = AuditShardResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[52]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4950,7 +5493,7 @@ func (x *AuditShardResponse) String() string {
 func (*AuditShardResponse) ProtoMessage() {}
 
 func (x *AuditShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[52]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4963,7 +5506,7 @@ func (x *AuditShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditShardResponse.ProtoReflect.Descriptor instead.
 func (*AuditShardResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *AuditShardResponse) GetShard() uint32 {
@@ -5092,7 +5635,7 @@ type LaneComparison struct {
 
 func (x *LaneComparison) Reset() {
 	*x = LaneComparison{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[53]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5104,7 +5647,7 @@ func (x *LaneComparison) String() string {
 func (*LaneComparison) ProtoMessage() {}
 
 func (x *LaneComparison) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[53]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5117,7 +5660,7 @@ func (x *LaneComparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneComparison.ProtoReflect.Descriptor instead.
 func (*LaneComparison) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{53}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *LaneComparison) GetPhantoms() uint64 {
@@ -5183,7 +5726,7 @@ type ReplicaHash struct {
 
 func (x *ReplicaHash) Reset() {
 	*x = ReplicaHash{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[54]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5195,7 +5738,7 @@ func (x *ReplicaHash) String() string {
 func (*ReplicaHash) ProtoMessage() {}
 
 func (x *ReplicaHash) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[54]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5208,7 +5751,7 @@ func (x *ReplicaHash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaHash.ProtoReflect.Descriptor instead.
 func (*ReplicaHash) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ReplicaHash) GetNode() string {
@@ -5251,7 +5794,7 @@ type AuditLanesRequest struct {
 
 func (x *AuditLanesRequest) Reset() {
 	*x = AuditLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5263,7 +5806,7 @@ func (x *AuditLanesRequest) String() string {
 func (*AuditLanesRequest) ProtoMessage() {}
 
 func (x *AuditLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5276,7 +5819,7 @@ func (x *AuditLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLanesRequest.ProtoReflect.Descriptor instead.
 func (*AuditLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *AuditLanesRequest) GetShard() uint32 {
@@ -5316,7 +5859,7 @@ type AuditLane struct {
 
 func (x *AuditLane) Reset() {
 	*x = AuditLane{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5328,7 +5871,7 @@ func (x *AuditLane) String() string {
 func (*AuditLane) ProtoMessage() {}
 
 func (x *AuditLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5341,7 +5884,7 @@ func (x *AuditLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLane.ProtoReflect.Descriptor instead.
 func (*AuditLane) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *AuditLane) GetSource() *v11.Ref {
@@ -5419,7 +5962,7 @@ type DiskProbeRequest struct {
 
 func (x *DiskProbeRequest) Reset() {
 	*x = DiskProbeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5431,7 +5974,7 @@ func (x *DiskProbeRequest) String() string {
 func (*DiskProbeRequest) ProtoMessage() {}
 
 func (x *DiskProbeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5444,7 +5987,7 @@ func (x *DiskProbeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskProbeRequest.ProtoReflect.Descriptor instead.
 func (*DiskProbeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *DiskProbeRequest) GetSamples() uint32 {
@@ -5473,7 +6016,7 @@ type CompactReplicaRequest struct {
 
 func (x *CompactReplicaRequest) Reset() {
 	*x = CompactReplicaRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5485,7 +6028,7 @@ func (x *CompactReplicaRequest) String() string {
 func (*CompactReplicaRequest) ProtoMessage() {}
 
 func (x *CompactReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5498,7 +6041,7 @@ func (x *CompactReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactReplicaRequest.ProtoReflect.Descriptor instead.
 func (*CompactReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *CompactReplicaRequest) GetShard() uint32 {
@@ -5533,7 +6076,7 @@ type CompactReplicaResponse struct {
 
 func (x *CompactReplicaResponse) Reset() {
 	*x = CompactReplicaResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5545,7 +6088,7 @@ func (x *CompactReplicaResponse) String() string {
 func (*CompactReplicaResponse) ProtoMessage() {}
 
 func (x *CompactReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5558,7 +6101,7 @@ func (x *CompactReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactReplicaResponse.ProtoReflect.Descriptor instead.
 func (*CompactReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *CompactReplicaResponse) GetBytesBefore() int64 {
@@ -5586,7 +6129,7 @@ type DiskProbeResponse struct {
 
 func (x *DiskProbeResponse) Reset() {
 	*x = DiskProbeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5598,7 +6141,7 @@ func (x *DiskProbeResponse) String() string {
 func (*DiskProbeResponse) ProtoMessage() {}
 
 func (x *DiskProbeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5611,7 +6154,7 @@ func (x *DiskProbeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskProbeResponse.ProtoReflect.Descriptor instead.
 func (*DiskProbeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *DiskProbeResponse) GetFdatasyncP50() int64 {
@@ -5643,7 +6186,7 @@ type ListLanesRequest struct {
 
 func (x *ListLanesRequest) Reset() {
 	*x = ListLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5655,7 +6198,7 @@ func (x *ListLanesRequest) String() string {
 func (*ListLanesRequest) ProtoMessage() {}
 
 func (x *ListLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5668,7 +6211,7 @@ func (x *ListLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLanesRequest.ProtoReflect.Descriptor instead.
 func (*ListLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ListLanesRequest) GetShard() uint32 {
@@ -5722,7 +6265,7 @@ type LaneFilter struct {
 
 func (x *LaneFilter) Reset() {
 	*x = LaneFilter{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5734,7 +6277,7 @@ func (x *LaneFilter) String() string {
 func (*LaneFilter) ProtoMessage() {}
 
 func (x *LaneFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5747,7 +6290,7 @@ func (x *LaneFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneFilter.ProtoReflect.Descriptor instead.
 func (*LaneFilter) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *LaneFilter) GetTenant() string {
@@ -5807,7 +6350,7 @@ type LaneInfo struct {
 
 func (x *LaneInfo) Reset() {
 	*x = LaneInfo{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5819,7 +6362,7 @@ func (x *LaneInfo) String() string {
 func (*LaneInfo) ProtoMessage() {}
 
 func (x *LaneInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5832,7 +6375,7 @@ func (x *LaneInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneInfo.ProtoReflect.Descriptor instead.
 func (*LaneInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *LaneInfo) GetSource() *v11.Ref {
@@ -5876,7 +6419,7 @@ type ShowLaneRequest struct {
 
 func (x *ShowLaneRequest) Reset() {
 	*x = ShowLaneRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5888,7 +6431,7 @@ func (x *ShowLaneRequest) String() string {
 func (*ShowLaneRequest) ProtoMessage() {}
 
 func (x *ShowLaneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5901,7 +6444,7 @@ func (x *ShowLaneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowLaneRequest.ProtoReflect.Descriptor instead.
 func (*ShowLaneRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ShowLaneRequest) GetLane() *LaneName {
@@ -5938,7 +6481,7 @@ type ShowLaneResponse struct {
 
 func (x *ShowLaneResponse) Reset() {
 	*x = ShowLaneResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5950,7 +6493,7 @@ func (x *ShowLaneResponse) String() string {
 func (*ShowLaneResponse) ProtoMessage() {}
 
 func (x *ShowLaneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5963,7 +6506,7 @@ func (x *ShowLaneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowLaneResponse.ProtoReflect.Descriptor instead.
 func (*ShowLaneResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ShowLaneResponse) GetLane() *LaneInfo {
@@ -6006,7 +6549,7 @@ type ChangeLaneRequest struct {
 
 func (x *ChangeLaneRequest) Reset() {
 	*x = ChangeLaneRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6018,7 +6561,7 @@ func (x *ChangeLaneRequest) String() string {
 func (*ChangeLaneRequest) ProtoMessage() {}
 
 func (x *ChangeLaneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6031,7 +6574,7 @@ func (x *ChangeLaneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLaneRequest.ProtoReflect.Descriptor instead.
 func (*ChangeLaneRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ChangeLaneRequest) GetLane() *LaneName {
@@ -6088,7 +6631,7 @@ type ChangeLaneResponse struct {
 
 func (x *ChangeLaneResponse) Reset() {
 	*x = ChangeLaneResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6100,7 +6643,7 @@ func (x *ChangeLaneResponse) String() string {
 func (*ChangeLaneResponse) ProtoMessage() {}
 
 func (x *ChangeLaneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6113,7 +6656,7 @@ func (x *ChangeLaneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLaneResponse.ProtoReflect.Descriptor instead.
 func (*ChangeLaneResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ChangeLaneResponse) GetLane() *LaneInfo {
@@ -6145,7 +6688,7 @@ type ListOutboxRequest struct {
 
 func (x *ListOutboxRequest) Reset() {
 	*x = ListOutboxRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6157,7 +6700,7 @@ func (x *ListOutboxRequest) String() string {
 func (*ListOutboxRequest) ProtoMessage() {}
 
 func (x *ListOutboxRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6170,7 +6713,7 @@ func (x *ListOutboxRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOutboxRequest.ProtoReflect.Descriptor instead.
 func (*ListOutboxRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ListOutboxRequest) GetShard() uint32 {
@@ -6221,7 +6764,7 @@ type OutboxRow struct {
 
 func (x *OutboxRow) Reset() {
 	*x = OutboxRow{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6233,7 +6776,7 @@ func (x *OutboxRow) String() string {
 func (*OutboxRow) ProtoMessage() {}
 
 func (x *OutboxRow) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6246,7 +6789,7 @@ func (x *OutboxRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutboxRow.ProtoReflect.Descriptor instead.
 func (*OutboxRow) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *OutboxRow) GetRow() *v11.Row {
@@ -6297,7 +6840,7 @@ type ListTimersRequest struct {
 
 func (x *ListTimersRequest) Reset() {
 	*x = ListTimersRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6309,7 +6852,7 @@ func (x *ListTimersRequest) String() string {
 func (*ListTimersRequest) ProtoMessage() {}
 
 func (x *ListTimersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6322,7 +6865,7 @@ func (x *ListTimersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTimersRequest.ProtoReflect.Descriptor instead.
 func (*ListTimersRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListTimersRequest) GetShard() uint32 {
@@ -6416,7 +6959,7 @@ type ChangeTimerRequest struct {
 
 func (x *ChangeTimerRequest) Reset() {
 	*x = ChangeTimerRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[71]
+	mi := &file_writ_node_v1_node_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6428,7 +6971,7 @@ func (x *ChangeTimerRequest) String() string {
 func (*ChangeTimerRequest) ProtoMessage() {}
 
 func (x *ChangeTimerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[71]
+	mi := &file_writ_node_v1_node_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6441,7 +6984,7 @@ func (x *ChangeTimerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeTimerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeTimerRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ChangeTimerRequest) GetEntity() *v11.Ref {
@@ -6480,7 +7023,7 @@ type ChangeTimerResponse struct {
 
 func (x *ChangeTimerResponse) Reset() {
 	*x = ChangeTimerResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[72]
+	mi := &file_writ_node_v1_node_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6492,7 +7035,7 @@ func (x *ChangeTimerResponse) String() string {
 func (*ChangeTimerResponse) ProtoMessage() {}
 
 func (x *ChangeTimerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[72]
+	mi := &file_writ_node_v1_node_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6505,7 +7048,7 @@ func (x *ChangeTimerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeTimerResponse.ProtoReflect.Descriptor instead.
 func (*ChangeTimerResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{72}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{82}
 }
 
 type DeleteEntitiesRequest struct {
@@ -6520,7 +7063,7 @@ type DeleteEntitiesRequest struct {
 
 func (x *DeleteEntitiesRequest) Reset() {
 	*x = DeleteEntitiesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[73]
+	mi := &file_writ_node_v1_node_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6532,7 +7075,7 @@ func (x *DeleteEntitiesRequest) String() string {
 func (*DeleteEntitiesRequest) ProtoMessage() {}
 
 func (x *DeleteEntitiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[73]
+	mi := &file_writ_node_v1_node_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6545,7 +7088,7 @@ func (x *DeleteEntitiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteEntitiesRequest.ProtoReflect.Descriptor instead.
 func (*DeleteEntitiesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{73}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *DeleteEntitiesRequest) GetTenant() string {
@@ -6577,7 +7120,7 @@ type DeleteEntitiesResponse struct {
 
 func (x *DeleteEntitiesResponse) Reset() {
 	*x = DeleteEntitiesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[74]
+	mi := &file_writ_node_v1_node_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6589,7 +7132,7 @@ func (x *DeleteEntitiesResponse) String() string {
 func (*DeleteEntitiesResponse) ProtoMessage() {}
 
 func (x *DeleteEntitiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[74]
+	mi := &file_writ_node_v1_node_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6602,7 +7145,7 @@ func (x *DeleteEntitiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteEntitiesResponse.ProtoReflect.Descriptor instead.
 func (*DeleteEntitiesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{74}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{84}
 }
 
 // TimerInfo is a timer with its name.
@@ -6625,7 +7168,7 @@ type TimerInfo struct {
 
 func (x *TimerInfo) Reset() {
 	*x = TimerInfo{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[75]
+	mi := &file_writ_node_v1_node_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6637,7 +7180,7 @@ func (x *TimerInfo) String() string {
 func (*TimerInfo) ProtoMessage() {}
 
 func (x *TimerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[75]
+	mi := &file_writ_node_v1_node_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6650,7 +7193,7 @@ func (x *TimerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimerInfo.ProtoReflect.Descriptor instead.
 func (*TimerInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{75}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *TimerInfo) GetEntity() *v11.Ref {
@@ -6714,7 +7257,7 @@ type ListBusiestRequest struct {
 
 func (x *ListBusiestRequest) Reset() {
 	*x = ListBusiestRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[76]
+	mi := &file_writ_node_v1_node_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6726,7 +7269,7 @@ func (x *ListBusiestRequest) String() string {
 func (*ListBusiestRequest) ProtoMessage() {}
 
 func (x *ListBusiestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[76]
+	mi := &file_writ_node_v1_node_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6739,7 +7282,7 @@ func (x *ListBusiestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBusiestRequest.ProtoReflect.Descriptor instead.
 func (*ListBusiestRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{76}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ListBusiestRequest) GetNode() string {
@@ -6766,7 +7309,7 @@ type ListBusiestResponse struct {
 
 func (x *ListBusiestResponse) Reset() {
 	*x = ListBusiestResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	mi := &file_writ_node_v1_node_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6778,7 +7321,7 @@ func (x *ListBusiestResponse) String() string {
 func (*ListBusiestResponse) ProtoMessage() {}
 
 func (x *ListBusiestResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	mi := &file_writ_node_v1_node_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6791,7 +7334,7 @@ func (x *ListBusiestResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBusiestResponse.ProtoReflect.Descriptor instead.
 func (*ListBusiestResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{77}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ListBusiestResponse) GetEntities() []*BusyEntity {
@@ -6825,7 +7368,7 @@ type BusyEntity struct {
 
 func (x *BusyEntity) Reset() {
 	*x = BusyEntity{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	mi := &file_writ_node_v1_node_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6837,7 +7380,7 @@ func (x *BusyEntity) String() string {
 func (*BusyEntity) ProtoMessage() {}
 
 func (x *BusyEntity) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	mi := &file_writ_node_v1_node_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6850,7 +7393,7 @@ func (x *BusyEntity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BusyEntity.ProtoReflect.Descriptor instead.
 func (*BusyEntity) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{78}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *BusyEntity) GetEntity() *v11.Ref {
@@ -6933,7 +7476,7 @@ type ListCrashesRequest struct {
 
 func (x *ListCrashesRequest) Reset() {
 	*x = ListCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[79]
+	mi := &file_writ_node_v1_node_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6945,7 +7488,7 @@ func (x *ListCrashesRequest) String() string {
 func (*ListCrashesRequest) ProtoMessage() {}
 
 func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[79]
+	mi := &file_writ_node_v1_node_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6958,7 +7501,7 @@ func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ListCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{79}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ListCrashesRequest) GetNode() string {
@@ -6985,7 +7528,7 @@ type Crash struct {
 
 func (x *Crash) Reset() {
 	*x = Crash{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[80]
+	mi := &file_writ_node_v1_node_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6997,7 +7540,7 @@ func (x *Crash) String() string {
 func (*Crash) ProtoMessage() {}
 
 func (x *Crash) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[80]
+	mi := &file_writ_node_v1_node_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7010,7 +7553,7 @@ func (x *Crash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crash.ProtoReflect.Descriptor instead.
 func (*Crash) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{80}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Crash) GetWhat() string {
@@ -7058,7 +7601,7 @@ type ListCrashesResponse struct {
 
 func (x *ListCrashesResponse) Reset() {
 	*x = ListCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[81]
+	mi := &file_writ_node_v1_node_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7070,7 +7613,7 @@ func (x *ListCrashesResponse) String() string {
 func (*ListCrashesResponse) ProtoMessage() {}
 
 func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[81]
+	mi := &file_writ_node_v1_node_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7083,7 +7626,7 @@ func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ListCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{81}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ListCrashesResponse) GetNode() string {
@@ -7112,7 +7655,7 @@ type ForgetCrashesRequest struct {
 
 func (x *ForgetCrashesRequest) Reset() {
 	*x = ForgetCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[82]
+	mi := &file_writ_node_v1_node_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7124,7 +7667,7 @@ func (x *ForgetCrashesRequest) String() string {
 func (*ForgetCrashesRequest) ProtoMessage() {}
 
 func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[82]
+	mi := &file_writ_node_v1_node_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7137,7 +7680,7 @@ func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{82}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ForgetCrashesRequest) GetNode() string {
@@ -7165,7 +7708,7 @@ type ForgetCrashesResponse struct {
 
 func (x *ForgetCrashesResponse) Reset() {
 	*x = ForgetCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[83]
+	mi := &file_writ_node_v1_node_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7177,7 +7720,7 @@ func (x *ForgetCrashesResponse) String() string {
 func (*ForgetCrashesResponse) ProtoMessage() {}
 
 func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[83]
+	mi := &file_writ_node_v1_node_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7190,7 +7733,7 @@ func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{83}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ForgetCrashesResponse) GetNode() string {
@@ -7217,7 +7760,7 @@ type SetNodeStateRequest struct {
 
 func (x *SetNodeStateRequest) Reset() {
 	*x = SetNodeStateRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[84]
+	mi := &file_writ_node_v1_node_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7229,7 +7772,7 @@ func (x *SetNodeStateRequest) String() string {
 func (*SetNodeStateRequest) ProtoMessage() {}
 
 func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[84]
+	mi := &file_writ_node_v1_node_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7242,7 +7785,7 @@ func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateRequest.ProtoReflect.Descriptor instead.
 func (*SetNodeStateRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{84}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *SetNodeStateRequest) GetNode() string {
@@ -7269,7 +7812,7 @@ type SetNodeStateResponse struct {
 
 func (x *SetNodeStateResponse) Reset() {
 	*x = SetNodeStateResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[85]
+	mi := &file_writ_node_v1_node_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7281,7 +7824,7 @@ func (x *SetNodeStateResponse) String() string {
 func (*SetNodeStateResponse) ProtoMessage() {}
 
 func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[85]
+	mi := &file_writ_node_v1_node_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7294,7 +7837,7 @@ func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateResponse.ProtoReflect.Descriptor instead.
 func (*SetNodeStateResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{85}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *SetNodeStateResponse) GetVersion() uint64 {
@@ -7317,7 +7860,7 @@ type MoveShardRequest struct {
 
 func (x *MoveShardRequest) Reset() {
 	*x = MoveShardRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[86]
+	mi := &file_writ_node_v1_node_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7329,7 +7872,7 @@ func (x *MoveShardRequest) String() string {
 func (*MoveShardRequest) ProtoMessage() {}
 
 func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[86]
+	mi := &file_writ_node_v1_node_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7342,7 +7885,7 @@ func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardRequest.ProtoReflect.Descriptor instead.
 func (*MoveShardRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{86}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *MoveShardRequest) GetShard() uint32 {
@@ -7376,7 +7919,7 @@ type MoveShardResponse struct {
 
 func (x *MoveShardResponse) Reset() {
 	*x = MoveShardResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[87]
+	mi := &file_writ_node_v1_node_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7388,7 +7931,7 @@ func (x *MoveShardResponse) String() string {
 func (*MoveShardResponse) ProtoMessage() {}
 
 func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[87]
+	mi := &file_writ_node_v1_node_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7401,7 +7944,7 @@ func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardResponse.ProtoReflect.Descriptor instead.
 func (*MoveShardResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{87}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *MoveShardResponse) GetVersion() uint64 {
@@ -7419,7 +7962,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[88]
+	mi := &file_writ_node_v1_node_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7431,7 +7974,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[88]
+	mi := &file_writ_node_v1_node_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7444,7 +7987,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{88}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{98}
 }
 
 // UpgradeResponse tells the active format before and after.
@@ -7458,7 +8001,7 @@ type UpgradeResponse struct {
 
 func (x *UpgradeResponse) Reset() {
 	*x = UpgradeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[89]
+	mi := &file_writ_node_v1_node_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7470,7 +8013,7 @@ func (x *UpgradeResponse) String() string {
 func (*UpgradeResponse) ProtoMessage() {}
 
 func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[89]
+	mi := &file_writ_node_v1_node_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7483,7 +8026,7 @@ func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeResponse.ProtoReflect.Descriptor instead.
 func (*UpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{89}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *UpgradeResponse) GetFrom() uint32 {
@@ -7514,7 +8057,7 @@ type SetContractRequest struct {
 
 func (x *SetContractRequest) Reset() {
 	*x = SetContractRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[90]
+	mi := &file_writ_node_v1_node_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7526,7 +8069,7 @@ func (x *SetContractRequest) String() string {
 func (*SetContractRequest) ProtoMessage() {}
 
 func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[90]
+	mi := &file_writ_node_v1_node_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7539,7 +8082,7 @@ func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractRequest.ProtoReflect.Descriptor instead.
 func (*SetContractRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{90}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *SetContractRequest) GetWindow() int64 {
@@ -7573,7 +8116,7 @@ type SetContractResponse struct {
 
 func (x *SetContractResponse) Reset() {
 	*x = SetContractResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[91]
+	mi := &file_writ_node_v1_node_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7585,7 +8128,7 @@ func (x *SetContractResponse) String() string {
 func (*SetContractResponse) ProtoMessage() {}
 
 func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[91]
+	mi := &file_writ_node_v1_node_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7598,7 +8141,7 @@ func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractResponse.ProtoReflect.Descriptor instead.
 func (*SetContractResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{91}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *SetContractResponse) GetContract() *Contract {
@@ -7619,7 +8162,7 @@ type PauseDestinationRequest struct {
 
 func (x *PauseDestinationRequest) Reset() {
 	*x = PauseDestinationRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[92]
+	mi := &file_writ_node_v1_node_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7631,7 +8174,7 @@ func (x *PauseDestinationRequest) String() string {
 func (*PauseDestinationRequest) ProtoMessage() {}
 
 func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[92]
+	mi := &file_writ_node_v1_node_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7644,7 +8187,7 @@ func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationRequest.ProtoReflect.Descriptor instead.
 func (*PauseDestinationRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{92}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *PauseDestinationRequest) GetDestination() *PausedDestination {
@@ -7671,7 +8214,7 @@ type PauseDestinationResponse struct {
 
 func (x *PauseDestinationResponse) Reset() {
 	*x = PauseDestinationResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[93]
+	mi := &file_writ_node_v1_node_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7683,7 +8226,7 @@ func (x *PauseDestinationResponse) String() string {
 func (*PauseDestinationResponse) ProtoMessage() {}
 
 func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[93]
+	mi := &file_writ_node_v1_node_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7696,7 +8239,7 @@ func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationResponse.ProtoReflect.Descriptor instead.
 func (*PauseDestinationResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{93}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *PauseDestinationResponse) GetPaused() []*PausedDestination {
@@ -7717,7 +8260,7 @@ type LaneName struct {
 
 func (x *LaneName) Reset() {
 	*x = LaneName{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[94]
+	mi := &file_writ_node_v1_node_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7729,7 +8272,7 @@ func (x *LaneName) String() string {
 func (*LaneName) ProtoMessage() {}
 
 func (x *LaneName) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[94]
+	mi := &file_writ_node_v1_node_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7742,7 +8285,7 @@ func (x *LaneName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneName.ProtoReflect.Descriptor instead.
 func (*LaneName) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{94}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *LaneName) GetSource() *v11.Ref {
@@ -7774,7 +8317,7 @@ type LookupLanesRequest struct {
 
 func (x *LookupLanesRequest) Reset() {
 	*x = LookupLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[95]
+	mi := &file_writ_node_v1_node_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7786,7 +8329,7 @@ func (x *LookupLanesRequest) String() string {
 func (*LookupLanesRequest) ProtoMessage() {}
 
 func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[95]
+	mi := &file_writ_node_v1_node_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7799,7 +8342,7 @@ func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesRequest.ProtoReflect.Descriptor instead.
 func (*LookupLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{95}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *LookupLanesRequest) GetClusterId() string {
@@ -7851,7 +8394,7 @@ type FingerprintQuery struct {
 
 func (x *FingerprintQuery) Reset() {
 	*x = FingerprintQuery{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[96]
+	mi := &file_writ_node_v1_node_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7863,7 +8406,7 @@ func (x *FingerprintQuery) String() string {
 func (*FingerprintQuery) ProtoMessage() {}
 
 func (x *FingerprintQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[96]
+	mi := &file_writ_node_v1_node_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7876,7 +8419,7 @@ func (x *FingerprintQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FingerprintQuery.ProtoReflect.Descriptor instead.
 func (*FingerprintQuery) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{96}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *FingerprintQuery) GetRun() string {
@@ -7915,7 +8458,7 @@ type LookupLanesResponse struct {
 
 func (x *LookupLanesResponse) Reset() {
 	*x = LookupLanesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[97]
+	mi := &file_writ_node_v1_node_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7927,7 +8470,7 @@ func (x *LookupLanesResponse) String() string {
 func (*LookupLanesResponse) ProtoMessage() {}
 
 func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[97]
+	mi := &file_writ_node_v1_node_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7940,7 +8483,7 @@ func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesResponse.ProtoReflect.Descriptor instead.
 func (*LookupLanesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{97}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *LookupLanesResponse) GetLanes() []*AuditLane {
@@ -7985,7 +8528,7 @@ type NoteCrashesRequest struct {
 
 func (x *NoteCrashesRequest) Reset() {
 	*x = NoteCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[98]
+	mi := &file_writ_node_v1_node_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7997,7 +8540,7 @@ func (x *NoteCrashesRequest) String() string {
 func (*NoteCrashesRequest) ProtoMessage() {}
 
 func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[98]
+	mi := &file_writ_node_v1_node_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8010,7 +8553,7 @@ func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesRequest.ProtoReflect.Descriptor instead.
 func (*NoteCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{98}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *NoteCrashesRequest) GetClusterId() string {
@@ -8044,7 +8587,7 @@ type NoteCrashesResponse struct {
 
 func (x *NoteCrashesResponse) Reset() {
 	*x = NoteCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[99]
+	mi := &file_writ_node_v1_node_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8056,7 +8599,7 @@ func (x *NoteCrashesResponse) String() string {
 func (*NoteCrashesResponse) ProtoMessage() {}
 
 func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[99]
+	mi := &file_writ_node_v1_node_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8069,7 +8612,7 @@ func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesResponse.ProtoReflect.Descriptor instead.
 func (*NoteCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{99}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *NoteCrashesResponse) GetVersion() uint64 {
@@ -8088,7 +8631,7 @@ type GuaranteeRequest struct {
 
 func (x *GuaranteeRequest) Reset() {
 	*x = GuaranteeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[100]
+	mi := &file_writ_node_v1_node_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8100,7 +8643,7 @@ func (x *GuaranteeRequest) String() string {
 func (*GuaranteeRequest) ProtoMessage() {}
 
 func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[100]
+	mi := &file_writ_node_v1_node_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8113,7 +8656,7 @@ func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeRequest.ProtoReflect.Descriptor instead.
 func (*GuaranteeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{100}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *GuaranteeRequest) GetClusterId() string {
@@ -8133,7 +8676,7 @@ type GuaranteeResponse struct {
 
 func (x *GuaranteeResponse) Reset() {
 	*x = GuaranteeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[101]
+	mi := &file_writ_node_v1_node_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8145,7 +8688,7 @@ func (x *GuaranteeResponse) String() string {
 func (*GuaranteeResponse) ProtoMessage() {}
 
 func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[101]
+	mi := &file_writ_node_v1_node_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8158,7 +8701,7 @@ func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeResponse.ProtoReflect.Descriptor instead.
 func (*GuaranteeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{101}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *GuaranteeResponse) GetGuarantee() *v1.Guarantee {
@@ -8177,7 +8720,7 @@ type AuditFindingsRequest struct {
 
 func (x *AuditFindingsRequest) Reset() {
 	*x = AuditFindingsRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[102]
+	mi := &file_writ_node_v1_node_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8189,7 +8732,7 @@ func (x *AuditFindingsRequest) String() string {
 func (*AuditFindingsRequest) ProtoMessage() {}
 
 func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[102]
+	mi := &file_writ_node_v1_node_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8202,7 +8745,7 @@ func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsRequest.ProtoReflect.Descriptor instead.
 func (*AuditFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{102}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *AuditFindingsRequest) GetShard() uint32 {
@@ -8231,7 +8774,7 @@ type AuditFindingsResponse struct {
 
 func (x *AuditFindingsResponse) Reset() {
 	*x = AuditFindingsResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[103]
+	mi := &file_writ_node_v1_node_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8243,7 +8786,7 @@ func (x *AuditFindingsResponse) String() string {
 func (*AuditFindingsResponse) ProtoMessage() {}
 
 func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[103]
+	mi := &file_writ_node_v1_node_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8256,7 +8799,7 @@ func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsResponse.ProtoReflect.Descriptor instead.
 func (*AuditFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{103}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *AuditFindingsResponse) GetShard() uint32 {
@@ -8323,7 +8866,7 @@ type CountEventsRequest struct {
 
 func (x *CountEventsRequest) Reset() {
 	*x = CountEventsRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[104]
+	mi := &file_writ_node_v1_node_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8335,7 +8878,7 @@ func (x *CountEventsRequest) String() string {
 func (*CountEventsRequest) ProtoMessage() {}
 
 func (x *CountEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[104]
+	mi := &file_writ_node_v1_node_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8348,7 +8891,7 @@ func (x *CountEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountEventsRequest.ProtoReflect.Descriptor instead.
 func (*CountEventsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{104}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{114}
 }
 
 // CountEventsResponse has the cluster's totals, which include the events of removed lanes. They are
@@ -8372,7 +8915,7 @@ type CountEventsResponse struct {
 
 func (x *CountEventsResponse) Reset() {
 	*x = CountEventsResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[105]
+	mi := &file_writ_node_v1_node_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8384,7 +8927,7 @@ func (x *CountEventsResponse) String() string {
 func (*CountEventsResponse) ProtoMessage() {}
 
 func (x *CountEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[105]
+	mi := &file_writ_node_v1_node_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8397,7 +8940,7 @@ func (x *CountEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountEventsResponse.ProtoReflect.Descriptor instead.
 func (*CountEventsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{105}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *CountEventsResponse) GetAcknowledged() uint64 {
@@ -8465,7 +9008,7 @@ type InspectRequest struct {
 
 func (x *InspectRequest) Reset() {
 	*x = InspectRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[106]
+	mi := &file_writ_node_v1_node_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8477,7 +9020,7 @@ func (x *InspectRequest) String() string {
 func (*InspectRequest) ProtoMessage() {}
 
 func (x *InspectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[106]
+	mi := &file_writ_node_v1_node_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8490,7 +9033,7 @@ func (x *InspectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectRequest.ProtoReflect.Descriptor instead.
 func (*InspectRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{106}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *InspectRequest) GetEntity() *v11.Ref {
@@ -8572,7 +9115,7 @@ type InspectResponse struct {
 
 func (x *InspectResponse) Reset() {
 	*x = InspectResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[107]
+	mi := &file_writ_node_v1_node_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8584,7 +9127,7 @@ func (x *InspectResponse) String() string {
 func (*InspectResponse) ProtoMessage() {}
 
 func (x *InspectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[107]
+	mi := &file_writ_node_v1_node_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8597,7 +9140,7 @@ func (x *InspectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectResponse.ProtoReflect.Descriptor instead.
 func (*InspectResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{107}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *InspectResponse) GetShard() uint32 {
@@ -8745,7 +9288,7 @@ type InspectedLane struct {
 
 func (x *InspectedLane) Reset() {
 	*x = InspectedLane{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[108]
+	mi := &file_writ_node_v1_node_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8757,7 +9300,7 @@ func (x *InspectedLane) String() string {
 func (*InspectedLane) ProtoMessage() {}
 
 func (x *InspectedLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[108]
+	mi := &file_writ_node_v1_node_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8770,7 +9313,7 @@ func (x *InspectedLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedLane.ProtoReflect.Descriptor instead.
 func (*InspectedLane) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{108}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *InspectedLane) GetDestination() *v11.Ref {
@@ -8795,15 +9338,20 @@ func (x *InspectedLane) GetRows() []*v11.Row {
 }
 
 type PurgeLogRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Node  string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	// If entries are still needed, answer with waits after a moment, instead of waiting long and then failing. Nodes
+	// before version 0.12.0 ignore it.
+	Poll bool `protobuf:"varint,2,opt,name=poll,proto3" json:"poll,omitempty"`
+	// The waits of the previous answer. They continue that purge, so that it does not extend to newer entries.
+	Waits         []*LogWait `protobuf:"bytes,3,rep,name=waits,proto3" json:"waits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PurgeLogRequest) Reset() {
 	*x = PurgeLogRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[109]
+	mi := &file_writ_node_v1_node_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8815,7 +9363,7 @@ func (x *PurgeLogRequest) String() string {
 func (*PurgeLogRequest) ProtoMessage() {}
 
 func (x *PurgeLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[109]
+	mi := &file_writ_node_v1_node_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8828,12 +9376,88 @@ func (x *PurgeLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeLogRequest.ProtoReflect.Descriptor instead.
 func (*PurgeLogRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{109}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *PurgeLogRequest) GetNode() string {
 	if x != nil {
 		return x.Node
+	}
+	return ""
+}
+
+func (x *PurgeLogRequest) GetPoll() bool {
+	if x != nil {
+		return x.Poll
+	}
+	return false
+}
+
+func (x *PurgeLogRequest) GetWaits() []*LogWait {
+	if x != nil {
+		return x.Waits
+	}
+	return nil
+}
+
+// LogWait says why a shard's log still has the entries before an index.
+type LogWait struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Shard uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	Index uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	// What needs them, such as "a backup".
+	Reason        string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LogWait) Reset() {
+	*x = LogWait{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[120]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LogWait) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LogWait) ProtoMessage() {}
+
+func (x *LogWait) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[120]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LogWait.ProtoReflect.Descriptor instead.
+func (*LogWait) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{120}
+}
+
+func (x *LogWait) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *LogWait) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *LogWait) GetReason() string {
+	if x != nil {
+		return x.Reason
 	}
 	return ""
 }
@@ -8844,13 +9468,15 @@ type PurgeLogResponse struct {
 	UnclearedNodes []string `protobuf:"bytes,1,rep,name=uncleared_nodes,json=unclearedNodes,proto3" json:"uncleared_nodes,omitempty"`
 	// All other nodes have cleared them. A node before 0.10.0 asks none to do so.
 	FailuresCleared bool `protobuf:"varint,2,opt,name=failures_cleared,json=failuresCleared,proto3" json:"failures_cleared,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// If there are any, the purge has not ended.
+	Waits         []*LogWait `protobuf:"bytes,3,rep,name=waits,proto3" json:"waits,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PurgeLogResponse) Reset() {
 	*x = PurgeLogResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[110]
+	mi := &file_writ_node_v1_node_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8862,7 +9488,7 @@ func (x *PurgeLogResponse) String() string {
 func (*PurgeLogResponse) ProtoMessage() {}
 
 func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[110]
+	mi := &file_writ_node_v1_node_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8875,7 +9501,7 @@ func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeLogResponse.ProtoReflect.Descriptor instead.
 func (*PurgeLogResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{110}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *PurgeLogResponse) GetUnclearedNodes() []string {
@@ -8892,6 +9518,13 @@ func (x *PurgeLogResponse) GetFailuresCleared() bool {
 	return false
 }
 
+func (x *PurgeLogResponse) GetWaits() []*LogWait {
+	if x != nil {
+		return x.Waits
+	}
+	return nil
+}
+
 // Retention limits a journal. 0 means no limit.
 type KindOptions_Retention struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -8904,7 +9537,7 @@ type KindOptions_Retention struct {
 
 func (x *KindOptions_Retention) Reset() {
 	*x = KindOptions_Retention{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[124]
+	mi := &file_writ_node_v1_node_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8916,7 +9549,7 @@ func (x *KindOptions_Retention) String() string {
 func (*KindOptions_Retention) ProtoMessage() {}
 
 func (x *KindOptions_Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[124]
+	mi := &file_writ_node_v1_node_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8929,7 +9562,7 @@ func (x *KindOptions_Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindOptions_Retention.ProtoReflect.Descriptor instead.
 func (*KindOptions_Retention) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{37, 4}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47, 4}
 }
 
 func (x *KindOptions_Retention) GetMaxAge() int64 {
@@ -9092,7 +9725,46 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x04busy\x18> \x01(\bR\x04busy\x12(\n" +
 	"\rdisk_writable\x18? \x01(\bH\x00R\fdiskWritable\x88\x01\x01\x12+\n" +
 	"\x04apps\x18\x96\x01 \x01(\v2\x16.writ.node.v1.NodeAppsR\x04appsB\x10\n" +
-	"\x0e_disk_writable\"\xf3\f\n" +
+	"\x0e_disk_writable\"\x8f\x01\n" +
+	"\x10RedeliverRequest\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
+	"\x05shard\x18\x02 \x01(\rR\x05shard\x12*\n" +
+	"\x04lane\x18\x03 \x01(\v2\x16.writ.node.v1.LaneNameR\x04lane\x12\x1a\n" +
+	"\bsequence\x18\x04 \x01(\x04R\bsequence\")\n" +
+	"\x11RedeliverResponse\x12\x14\n" +
+	"\x05ended\x18\x01 \x01(\bR\x05ended\"I\n" +
+	"\x12RaiseFormatRequest\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
+	"\x05shard\x18\x02 \x01(\rR\x05shard\"\x15\n" +
+	"\x13RaiseFormatResponse\"l\n" +
+	"\x11ShardSagasRequest\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x128\n" +
+	"\arequest\x18\x02 \x01(\v2\x1e.writ.node.v1.ListSagasRequestR\arequest\"J\n" +
+	"\x13CountWaitingRequest\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
+	"\x05shard\x18\x02 \x01(\rR\x05shard\"k\n" +
+	"\x14CountWaitingResponse\x122\n" +
+	"\x06counts\x18\x01 \x03(\v2\x1a.writ.node.v1.WaitingCountR\x06counts\x12\x1f\n" +
+	"\vevent_limit\x18\x02 \x01(\rR\n" +
+	"eventLimit\"\x9e\x01\n" +
+	"\fWaitingCount\x12\x18\n" +
+	"\amessage\x18\x01 \x01(\tR\amessage\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
+	"\x06sender\x18\x03 \x01(\tR\x06sender\x12\x18\n" +
+	"\acommand\x18\x04 \x01(\bR\acommand\x12\x16\n" +
+	"\x06timers\x18\x05 \x01(\x04R\x06timers\x12\x16\n" +
+	"\x06events\x18\x06 \x01(\x04R\x06events\"M\n" +
+	"\x14SourceBacklogRequest\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x16\n" +
+	"\x06source\x18\x02 \x01(\tR\x06source\"_\n" +
+	"\x15SourceBacklogResponse\x120\n" +
+	"\x11remaining_records\x18\x01 \x01(\x04H\x00R\x10remainingRecords\x88\x01\x01B\x14\n" +
+	"\x12_remaining_records\"\xf3\f\n" +
 	"\tMetaState\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -9784,12 +10456,19 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\rInspectedLane\x125\n" +
 	"\vdestination\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\vdestination\x12(\n" +
 	"\x04lane\x18\x02 \x01(\v2\x14.writ.record.v1.LaneR\x04lane\x12'\n" +
-	"\x04rows\x18\x03 \x03(\v2\x13.writ.record.v1.RowR\x04rows\"%\n" +
+	"\x04rows\x18\x03 \x03(\v2\x13.writ.record.v1.RowR\x04rows\"f\n" +
 	"\x0fPurgeLogRequest\x12\x12\n" +
-	"\x04node\x18\x01 \x01(\tR\x04node\"f\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
+	"\x04poll\x18\x02 \x01(\bR\x04poll\x12+\n" +
+	"\x05waits\x18\x03 \x03(\v2\x15.writ.node.v1.LogWaitR\x05waits\"M\n" +
+	"\aLogWait\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"\x93\x01\n" +
 	"\x10PurgeLogResponse\x12'\n" +
 	"\x0funcleared_nodes\x18\x01 \x03(\tR\x0eunclearedNodes\x12)\n" +
-	"\x10failures_cleared\x18\x02 \x01(\bR\x0ffailuresCleared2\x9b\x06\n" +
+	"\x10failures_cleared\x18\x02 \x01(\bR\x0ffailuresCleared\x12+\n" +
+	"\x05waits\x18\x03 \x03(\v2\x15.writ.node.v1.LogWaitR\x05waits2\xbe\t\n" +
 	"\vNodeService\x12F\n" +
 	"\aForward\x12\x1c.writ.node.v1.ForwardRequest\x1a\x1d.writ.node.v1.ForwardResponse\x12W\n" +
 	"\fDeliverBatch\x12!.writ.node.v1.DeliverBatchRequest\x1a\".writ.node.v1.DeliverBatchResponse0\x01\x12F\n" +
@@ -9800,7 +10479,13 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\vLookupLanes\x12 .writ.node.v1.LookupLanesRequest\x1a!.writ.node.v1.LookupLanesResponse\x12R\n" +
 	"\vNoteCrashes\x12 .writ.node.v1.NoteCrashesRequest\x1a!.writ.node.v1.NoteCrashesResponse\x12L\n" +
 	"\tGuarantee\x12\x1e.writ.node.v1.GuaranteeRequest\x1a\x1f.writ.node.v1.GuaranteeResponse\x12C\n" +
-	"\x06Search\x12\x1b.writ.node.v1.SearchRequest\x1a\x1c.writ.node.v1.SearchResponse2\xaa\x1a\n" +
+	"\x06Search\x12\x1b.writ.node.v1.SearchRequest\x1a\x1c.writ.node.v1.SearchResponse\x12L\n" +
+	"\tRedeliver\x12\x1e.writ.node.v1.RedeliverRequest\x1a\x1f.writ.node.v1.RedeliverResponse\x12R\n" +
+	"\vRaiseFormat\x12 .writ.node.v1.RaiseFormatRequest\x1a!.writ.node.v1.RaiseFormatResponse\x12N\n" +
+	"\n" +
+	"ShardSagas\x12\x1f.writ.node.v1.ShardSagasRequest\x1a\x1f.writ.node.v1.ListSagasResponse\x12U\n" +
+	"\fCountWaiting\x12!.writ.node.v1.CountWaitingRequest\x1a\".writ.node.v1.CountWaitingResponse\x12X\n" +
+	"\rSourceBacklog\x12\".writ.node.v1.SourceBacklogRequest\x1a#.writ.node.v1.SourceBacklogResponse2\xaa\x1a\n" +
 	"\fAdminService\x12C\n" +
 	"\x06Status\x12\x1b.writ.node.v1.StatusRequest\x1a\x1c.writ.node.v1.StatusResponse\x12O\n" +
 	"\n" +
@@ -9865,7 +10550,7 @@ func file_writ_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 140)
+var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 151)
 var file_writ_node_v1_node_proto_goTypes = []any{
 	(Refusal_Kind)(0),                 // 0: writ.node.v1.Refusal.Kind
 	(Split_Phase)(0),                  // 1: writ.node.v1.Split.Phase
@@ -9890,443 +10575,469 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	(*ReplicaStatusResponse)(nil),     // 20: writ.node.v1.ReplicaStatusResponse
 	(*ReportRequest)(nil),             // 21: writ.node.v1.ReportRequest
 	(*ReportResponse)(nil),            // 22: writ.node.v1.ReportResponse
-	(*MetaState)(nil),                 // 23: writ.node.v1.MetaState
-	(*Split)(nil),                     // 24: writ.node.v1.Split
-	(*CrashCount)(nil),                // 25: writ.node.v1.CrashCount
-	(*BackupTimes)(nil),               // 26: writ.node.v1.BackupTimes
-	(*PausedDestination)(nil),         // 27: writ.node.v1.PausedDestination
-	(*NodeEntry)(nil),                 // 28: writ.node.v1.NodeEntry
-	(*ShardPlacement)(nil),            // 29: writ.node.v1.ShardPlacement
-	(*ReplicaPlacement)(nil),          // 30: writ.node.v1.ReplicaPlacement
-	(*Contract)(nil),                  // 31: writ.node.v1.Contract
-	(*MetaCommand)(nil),               // 32: writ.node.v1.MetaCommand
-	(*Patch)(nil),                     // 33: writ.node.v1.Patch
-	(*FieldPatch)(nil),                // 34: writ.node.v1.FieldPatch
-	(*ListRun)(nil),                   // 35: writ.node.v1.ListRun
-	(*StatusRequest)(nil),             // 36: writ.node.v1.StatusRequest
-	(*StopCheck)(nil),                 // 37: writ.node.v1.StopCheck
-	(*StopReservation)(nil),           // 38: writ.node.v1.StopReservation
-	(*ReserveStopRequest)(nil),        // 39: writ.node.v1.ReserveStopRequest
-	(*ReserveStopResponse)(nil),       // 40: writ.node.v1.ReserveStopResponse
-	(*KindSchema)(nil),                // 41: writ.node.v1.KindSchema
-	(*KindOptions)(nil),               // 42: writ.node.v1.KindOptions
-	(*SchemaHistory)(nil),             // 43: writ.node.v1.SchemaHistory
-	(*ProgramHistory)(nil),            // 44: writ.node.v1.ProgramHistory
-	(*KindHistory)(nil),               // 45: writ.node.v1.KindHistory
-	(*GetSchemaHistoryRequest)(nil),   // 46: writ.node.v1.GetSchemaHistoryRequest
-	(*GetSchemaHistoryResponse)(nil),  // 47: writ.node.v1.GetSchemaHistoryResponse
-	(*KindRecord)(nil),                // 48: writ.node.v1.KindRecord
-	(*RecordKindsRequest)(nil),        // 49: writ.node.v1.RecordKindsRequest
-	(*RecordKindsResponse)(nil),       // 50: writ.node.v1.RecordKindsResponse
-	(*AcceptKindsRequest)(nil),        // 51: writ.node.v1.AcceptKindsRequest
-	(*AcceptKindsResponse)(nil),       // 52: writ.node.v1.AcceptKindsResponse
-	(*StatusResponse)(nil),            // 53: writ.node.v1.StatusResponse
-	(*ShardStatus)(nil),               // 54: writ.node.v1.ShardStatus
-	(*MemberStatus)(nil),              // 55: writ.node.v1.MemberStatus
-	(*AuditShardRequest)(nil),         // 56: writ.node.v1.AuditShardRequest
-	(*AuditShardResponse)(nil),        // 57: writ.node.v1.AuditShardResponse
-	(*LaneComparison)(nil),            // 58: writ.node.v1.LaneComparison
-	(*ReplicaHash)(nil),               // 59: writ.node.v1.ReplicaHash
-	(*AuditLanesRequest)(nil),         // 60: writ.node.v1.AuditLanesRequest
-	(*AuditLane)(nil),                 // 61: writ.node.v1.AuditLane
-	(*DiskProbeRequest)(nil),          // 62: writ.node.v1.DiskProbeRequest
-	(*CompactReplicaRequest)(nil),     // 63: writ.node.v1.CompactReplicaRequest
-	(*CompactReplicaResponse)(nil),    // 64: writ.node.v1.CompactReplicaResponse
-	(*DiskProbeResponse)(nil),         // 65: writ.node.v1.DiskProbeResponse
-	(*ListLanesRequest)(nil),          // 66: writ.node.v1.ListLanesRequest
-	(*LaneFilter)(nil),                // 67: writ.node.v1.LaneFilter
-	(*LaneInfo)(nil),                  // 68: writ.node.v1.LaneInfo
-	(*ShowLaneRequest)(nil),           // 69: writ.node.v1.ShowLaneRequest
-	(*ShowLaneResponse)(nil),          // 70: writ.node.v1.ShowLaneResponse
-	(*ChangeLaneRequest)(nil),         // 71: writ.node.v1.ChangeLaneRequest
-	(*ChangeLaneResponse)(nil),        // 72: writ.node.v1.ChangeLaneResponse
-	(*ListOutboxRequest)(nil),         // 73: writ.node.v1.ListOutboxRequest
-	(*OutboxRow)(nil),                 // 74: writ.node.v1.OutboxRow
-	(*ListTimersRequest)(nil),         // 75: writ.node.v1.ListTimersRequest
-	(*ChangeTimerRequest)(nil),        // 76: writ.node.v1.ChangeTimerRequest
-	(*ChangeTimerResponse)(nil),       // 77: writ.node.v1.ChangeTimerResponse
-	(*DeleteEntitiesRequest)(nil),     // 78: writ.node.v1.DeleteEntitiesRequest
-	(*DeleteEntitiesResponse)(nil),    // 79: writ.node.v1.DeleteEntitiesResponse
-	(*TimerInfo)(nil),                 // 80: writ.node.v1.TimerInfo
-	(*ListBusiestRequest)(nil),        // 81: writ.node.v1.ListBusiestRequest
-	(*ListBusiestResponse)(nil),       // 82: writ.node.v1.ListBusiestResponse
-	(*BusyEntity)(nil),                // 83: writ.node.v1.BusyEntity
-	(*ListCrashesRequest)(nil),        // 84: writ.node.v1.ListCrashesRequest
-	(*Crash)(nil),                     // 85: writ.node.v1.Crash
-	(*ListCrashesResponse)(nil),       // 86: writ.node.v1.ListCrashesResponse
-	(*ForgetCrashesRequest)(nil),      // 87: writ.node.v1.ForgetCrashesRequest
-	(*ForgetCrashesResponse)(nil),     // 88: writ.node.v1.ForgetCrashesResponse
-	(*SetNodeStateRequest)(nil),       // 89: writ.node.v1.SetNodeStateRequest
-	(*SetNodeStateResponse)(nil),      // 90: writ.node.v1.SetNodeStateResponse
-	(*MoveShardRequest)(nil),          // 91: writ.node.v1.MoveShardRequest
-	(*MoveShardResponse)(nil),         // 92: writ.node.v1.MoveShardResponse
-	(*UpgradeRequest)(nil),            // 93: writ.node.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),           // 94: writ.node.v1.UpgradeResponse
-	(*SetContractRequest)(nil),        // 95: writ.node.v1.SetContractRequest
-	(*SetContractResponse)(nil),       // 96: writ.node.v1.SetContractResponse
-	(*PauseDestinationRequest)(nil),   // 97: writ.node.v1.PauseDestinationRequest
-	(*PauseDestinationResponse)(nil),  // 98: writ.node.v1.PauseDestinationResponse
-	(*LaneName)(nil),                  // 99: writ.node.v1.LaneName
-	(*LookupLanesRequest)(nil),        // 100: writ.node.v1.LookupLanesRequest
-	(*FingerprintQuery)(nil),          // 101: writ.node.v1.FingerprintQuery
-	(*LookupLanesResponse)(nil),       // 102: writ.node.v1.LookupLanesResponse
-	(*NoteCrashesRequest)(nil),        // 103: writ.node.v1.NoteCrashesRequest
-	(*NoteCrashesResponse)(nil),       // 104: writ.node.v1.NoteCrashesResponse
-	(*GuaranteeRequest)(nil),          // 105: writ.node.v1.GuaranteeRequest
-	(*GuaranteeResponse)(nil),         // 106: writ.node.v1.GuaranteeResponse
-	(*AuditFindingsRequest)(nil),      // 107: writ.node.v1.AuditFindingsRequest
-	(*AuditFindingsResponse)(nil),     // 108: writ.node.v1.AuditFindingsResponse
-	(*CountEventsRequest)(nil),        // 109: writ.node.v1.CountEventsRequest
-	(*CountEventsResponse)(nil),       // 110: writ.node.v1.CountEventsResponse
-	(*InspectRequest)(nil),            // 111: writ.node.v1.InspectRequest
-	(*InspectResponse)(nil),           // 112: writ.node.v1.InspectResponse
-	(*InspectedLane)(nil),             // 113: writ.node.v1.InspectedLane
-	(*PurgeLogRequest)(nil),           // 114: writ.node.v1.PurgeLogRequest
-	(*PurgeLogResponse)(nil),          // 115: writ.node.v1.PurgeLogResponse
-	nil,                               // 116: writ.node.v1.MetaState.NodesEntry
-	nil,                               // 117: writ.node.v1.MetaState.SinksEntry
-	nil,                               // 118: writ.node.v1.MetaState.SourcesEntry
-	nil,                               // 119: writ.node.v1.MetaState.AppsEntry
-	nil,                               // 120: writ.node.v1.MetaState.KindRecordsEntry
-	nil,                               // 121: writ.node.v1.Contract.WindowByKindEntry
-	nil,                               // 122: writ.node.v1.KindSchema.CommandsEntry
-	nil,                               // 123: writ.node.v1.KindSchema.QueriesEntry
-	nil,                               // 124: writ.node.v1.KindSchema.JournalsEntry
-	nil,                               // 125: writ.node.v1.KindOptions.RetentionsEntry
-	nil,                               // 126: writ.node.v1.KindOptions.KeyNamesEntry
-	nil,                               // 127: writ.node.v1.KindOptions.TablesEntry
-	nil,                               // 128: writ.node.v1.KindOptions.SagasEntry
-	(*KindOptions_Retention)(nil),     // 129: writ.node.v1.KindOptions.Retention
-	nil,                               // 130: writ.node.v1.SchemaHistory.ProgramsEntry
-	nil,                               // 131: writ.node.v1.SchemaHistory.NodesEntry
-	nil,                               // 132: writ.node.v1.ProgramHistory.KindsEntry
-	nil,                               // 133: writ.node.v1.ProgramHistory.RemovedEntry
-	nil,                               // 134: writ.node.v1.KindHistory.FormerCommandsEntry
-	nil,                               // 135: writ.node.v1.KindHistory.FormerTablesEntry
-	nil,                               // 136: writ.node.v1.KindHistory.FormerJournalsEntry
-	nil,                               // 137: writ.node.v1.KindRecord.RemovedEntry
-	nil,                               // 138: writ.node.v1.RecordKindsRequest.RecordsEntry
-	nil,                               // 139: writ.node.v1.RecordKindsRequest.ReplacesEntry
-	nil,                               // 140: writ.node.v1.StatusResponse.SchemasEntry
-	nil,                               // 141: writ.node.v1.ShardStatus.FollowerLagEntry
-	nil,                               // 142: writ.node.v1.LaneComparison.MarkedEntry
-	nil,                               // 143: writ.node.v1.LaneComparison.SkippedEntry
-	nil,                               // 144: writ.node.v1.SetContractRequest.WindowByKindEntry
-	(*v1.SubmitRequest)(nil),          // 145: writ.v1.SubmitRequest
-	(*v1.ReadRequest)(nil),            // 146: writ.v1.ReadRequest
-	(*v1.OutcomeRequest)(nil),         // 147: writ.v1.OutcomeRequest
-	(*v1.SubmitResponse)(nil),         // 148: writ.v1.SubmitResponse
-	(*v1.ReadResponse)(nil),           // 149: writ.v1.ReadResponse
-	(*v1.OutcomeResponse)(nil),        // 150: writ.v1.OutcomeResponse
-	(*v11.Row)(nil),                   // 151: writ.record.v1.Row
-	(*v11.Purge)(nil),                 // 152: writ.record.v1.Purge
-	(*v12.Answer)(nil),                // 153: writ.sink.v1.Answer
-	(*status.Status)(nil),             // 154: google.rpc.Status
-	(*Link)(nil),                      // 155: writ.node.v1.Link
-	(*NodeApps)(nil),                  // 156: writ.node.v1.NodeApps
-	(*Restore)(nil),                   // 157: writ.node.v1.Restore
-	(*AuditLog)(nil),                  // 158: writ.node.v1.AuditLog
-	(*AutoSplit)(nil),                 // 159: writ.node.v1.AutoSplit
-	(*v13.Request)(nil),               // 160: writ.app.v1.Request
-	(*v1.Precondition)(nil),           // 161: writ.v1.Precondition
-	(*v1.Problem)(nil),                // 162: writ.v1.Problem
-	(*SplitStatus)(nil),               // 163: writ.node.v1.SplitStatus
-	(*SplitProgress)(nil),             // 164: writ.node.v1.SplitProgress
-	(*v11.Ref)(nil),                   // 165: writ.record.v1.Ref
-	(*v11.Lane)(nil),                  // 166: writ.record.v1.Lane
-	(v11.Lane_Status)(0),              // 167: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                 // 168: writ.record.v1.Timer
-	(*v11.Counters)(nil),              // 169: writ.record.v1.Counters
-	(*v1.Guarantee)(nil),              // 170: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),          // 171: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),             // 172: writ.record.v1.KeyRecord
-	(*v12.Ledger)(nil),                // 173: writ.sink.v1.Ledger
-	(*Definition)(nil),                // 174: writ.node.v1.Definition
-	(*App)(nil),                       // 175: writ.node.v1.App
-	(*v13.Saga)(nil),                  // 176: writ.app.v1.Saga
-	(*SearchRequest)(nil),             // 177: writ.node.v1.SearchRequest
-	(*SplitRequest)(nil),              // 178: writ.node.v1.SplitRequest
-	(*ResumeRequest)(nil),             // 179: writ.node.v1.ResumeRequest
-	(*ListSagasRequest)(nil),          // 180: writ.node.v1.ListSagasRequest
-	(*ChangeSagaRequest)(nil),         // 181: writ.node.v1.ChangeSagaRequest
-	(*RepairEntityRequest)(nil),       // 182: writ.node.v1.RepairEntityRequest
-	(*DeployRequest)(nil),             // 183: writ.node.v1.DeployRequest
-	(*CheckAppRequest)(nil),           // 184: writ.node.v1.CheckAppRequest
-	(*ListAppsRequest)(nil),           // 185: writ.node.v1.ListAppsRequest
-	(*ListDefinitionsRequest)(nil),    // 186: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 187: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 188: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 189: writ.node.v1.CountCallsRequest
-	(*EraseCallReasonsRequest)(nil),   // 190: writ.node.v1.EraseCallReasonsRequest
-	(*SearchResponse)(nil),            // 191: writ.node.v1.SearchResponse
-	(*SplitResponse)(nil),             // 192: writ.node.v1.SplitResponse
-	(*ResumeResponse)(nil),            // 193: writ.node.v1.ResumeResponse
-	(*ListSagasResponse)(nil),         // 194: writ.node.v1.ListSagasResponse
-	(*ChangeSagaResponse)(nil),        // 195: writ.node.v1.ChangeSagaResponse
-	(*RepairEntityResponse)(nil),      // 196: writ.node.v1.RepairEntityResponse
-	(*DeployResponse)(nil),            // 197: writ.node.v1.DeployResponse
-	(*CheckAppResponse)(nil),          // 198: writ.node.v1.CheckAppResponse
-	(*ListAppsResponse)(nil),          // 199: writ.node.v1.ListAppsResponse
-	(*ListDefinitionsResponse)(nil),   // 200: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 201: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 202: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 203: writ.node.v1.CountCallsResponse
-	(*EraseCallReasonsResponse)(nil),  // 204: writ.node.v1.EraseCallReasonsResponse
+	(*RedeliverRequest)(nil),          // 23: writ.node.v1.RedeliverRequest
+	(*RedeliverResponse)(nil),         // 24: writ.node.v1.RedeliverResponse
+	(*RaiseFormatRequest)(nil),        // 25: writ.node.v1.RaiseFormatRequest
+	(*RaiseFormatResponse)(nil),       // 26: writ.node.v1.RaiseFormatResponse
+	(*ShardSagasRequest)(nil),         // 27: writ.node.v1.ShardSagasRequest
+	(*CountWaitingRequest)(nil),       // 28: writ.node.v1.CountWaitingRequest
+	(*CountWaitingResponse)(nil),      // 29: writ.node.v1.CountWaitingResponse
+	(*WaitingCount)(nil),              // 30: writ.node.v1.WaitingCount
+	(*SourceBacklogRequest)(nil),      // 31: writ.node.v1.SourceBacklogRequest
+	(*SourceBacklogResponse)(nil),     // 32: writ.node.v1.SourceBacklogResponse
+	(*MetaState)(nil),                 // 33: writ.node.v1.MetaState
+	(*Split)(nil),                     // 34: writ.node.v1.Split
+	(*CrashCount)(nil),                // 35: writ.node.v1.CrashCount
+	(*BackupTimes)(nil),               // 36: writ.node.v1.BackupTimes
+	(*PausedDestination)(nil),         // 37: writ.node.v1.PausedDestination
+	(*NodeEntry)(nil),                 // 38: writ.node.v1.NodeEntry
+	(*ShardPlacement)(nil),            // 39: writ.node.v1.ShardPlacement
+	(*ReplicaPlacement)(nil),          // 40: writ.node.v1.ReplicaPlacement
+	(*Contract)(nil),                  // 41: writ.node.v1.Contract
+	(*MetaCommand)(nil),               // 42: writ.node.v1.MetaCommand
+	(*Patch)(nil),                     // 43: writ.node.v1.Patch
+	(*FieldPatch)(nil),                // 44: writ.node.v1.FieldPatch
+	(*ListRun)(nil),                   // 45: writ.node.v1.ListRun
+	(*StatusRequest)(nil),             // 46: writ.node.v1.StatusRequest
+	(*StopCheck)(nil),                 // 47: writ.node.v1.StopCheck
+	(*StopReservation)(nil),           // 48: writ.node.v1.StopReservation
+	(*ReserveStopRequest)(nil),        // 49: writ.node.v1.ReserveStopRequest
+	(*ReserveStopResponse)(nil),       // 50: writ.node.v1.ReserveStopResponse
+	(*KindSchema)(nil),                // 51: writ.node.v1.KindSchema
+	(*KindOptions)(nil),               // 52: writ.node.v1.KindOptions
+	(*SchemaHistory)(nil),             // 53: writ.node.v1.SchemaHistory
+	(*ProgramHistory)(nil),            // 54: writ.node.v1.ProgramHistory
+	(*KindHistory)(nil),               // 55: writ.node.v1.KindHistory
+	(*GetSchemaHistoryRequest)(nil),   // 56: writ.node.v1.GetSchemaHistoryRequest
+	(*GetSchemaHistoryResponse)(nil),  // 57: writ.node.v1.GetSchemaHistoryResponse
+	(*KindRecord)(nil),                // 58: writ.node.v1.KindRecord
+	(*RecordKindsRequest)(nil),        // 59: writ.node.v1.RecordKindsRequest
+	(*RecordKindsResponse)(nil),       // 60: writ.node.v1.RecordKindsResponse
+	(*AcceptKindsRequest)(nil),        // 61: writ.node.v1.AcceptKindsRequest
+	(*AcceptKindsResponse)(nil),       // 62: writ.node.v1.AcceptKindsResponse
+	(*StatusResponse)(nil),            // 63: writ.node.v1.StatusResponse
+	(*ShardStatus)(nil),               // 64: writ.node.v1.ShardStatus
+	(*MemberStatus)(nil),              // 65: writ.node.v1.MemberStatus
+	(*AuditShardRequest)(nil),         // 66: writ.node.v1.AuditShardRequest
+	(*AuditShardResponse)(nil),        // 67: writ.node.v1.AuditShardResponse
+	(*LaneComparison)(nil),            // 68: writ.node.v1.LaneComparison
+	(*ReplicaHash)(nil),               // 69: writ.node.v1.ReplicaHash
+	(*AuditLanesRequest)(nil),         // 70: writ.node.v1.AuditLanesRequest
+	(*AuditLane)(nil),                 // 71: writ.node.v1.AuditLane
+	(*DiskProbeRequest)(nil),          // 72: writ.node.v1.DiskProbeRequest
+	(*CompactReplicaRequest)(nil),     // 73: writ.node.v1.CompactReplicaRequest
+	(*CompactReplicaResponse)(nil),    // 74: writ.node.v1.CompactReplicaResponse
+	(*DiskProbeResponse)(nil),         // 75: writ.node.v1.DiskProbeResponse
+	(*ListLanesRequest)(nil),          // 76: writ.node.v1.ListLanesRequest
+	(*LaneFilter)(nil),                // 77: writ.node.v1.LaneFilter
+	(*LaneInfo)(nil),                  // 78: writ.node.v1.LaneInfo
+	(*ShowLaneRequest)(nil),           // 79: writ.node.v1.ShowLaneRequest
+	(*ShowLaneResponse)(nil),          // 80: writ.node.v1.ShowLaneResponse
+	(*ChangeLaneRequest)(nil),         // 81: writ.node.v1.ChangeLaneRequest
+	(*ChangeLaneResponse)(nil),        // 82: writ.node.v1.ChangeLaneResponse
+	(*ListOutboxRequest)(nil),         // 83: writ.node.v1.ListOutboxRequest
+	(*OutboxRow)(nil),                 // 84: writ.node.v1.OutboxRow
+	(*ListTimersRequest)(nil),         // 85: writ.node.v1.ListTimersRequest
+	(*ChangeTimerRequest)(nil),        // 86: writ.node.v1.ChangeTimerRequest
+	(*ChangeTimerResponse)(nil),       // 87: writ.node.v1.ChangeTimerResponse
+	(*DeleteEntitiesRequest)(nil),     // 88: writ.node.v1.DeleteEntitiesRequest
+	(*DeleteEntitiesResponse)(nil),    // 89: writ.node.v1.DeleteEntitiesResponse
+	(*TimerInfo)(nil),                 // 90: writ.node.v1.TimerInfo
+	(*ListBusiestRequest)(nil),        // 91: writ.node.v1.ListBusiestRequest
+	(*ListBusiestResponse)(nil),       // 92: writ.node.v1.ListBusiestResponse
+	(*BusyEntity)(nil),                // 93: writ.node.v1.BusyEntity
+	(*ListCrashesRequest)(nil),        // 94: writ.node.v1.ListCrashesRequest
+	(*Crash)(nil),                     // 95: writ.node.v1.Crash
+	(*ListCrashesResponse)(nil),       // 96: writ.node.v1.ListCrashesResponse
+	(*ForgetCrashesRequest)(nil),      // 97: writ.node.v1.ForgetCrashesRequest
+	(*ForgetCrashesResponse)(nil),     // 98: writ.node.v1.ForgetCrashesResponse
+	(*SetNodeStateRequest)(nil),       // 99: writ.node.v1.SetNodeStateRequest
+	(*SetNodeStateResponse)(nil),      // 100: writ.node.v1.SetNodeStateResponse
+	(*MoveShardRequest)(nil),          // 101: writ.node.v1.MoveShardRequest
+	(*MoveShardResponse)(nil),         // 102: writ.node.v1.MoveShardResponse
+	(*UpgradeRequest)(nil),            // 103: writ.node.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),           // 104: writ.node.v1.UpgradeResponse
+	(*SetContractRequest)(nil),        // 105: writ.node.v1.SetContractRequest
+	(*SetContractResponse)(nil),       // 106: writ.node.v1.SetContractResponse
+	(*PauseDestinationRequest)(nil),   // 107: writ.node.v1.PauseDestinationRequest
+	(*PauseDestinationResponse)(nil),  // 108: writ.node.v1.PauseDestinationResponse
+	(*LaneName)(nil),                  // 109: writ.node.v1.LaneName
+	(*LookupLanesRequest)(nil),        // 110: writ.node.v1.LookupLanesRequest
+	(*FingerprintQuery)(nil),          // 111: writ.node.v1.FingerprintQuery
+	(*LookupLanesResponse)(nil),       // 112: writ.node.v1.LookupLanesResponse
+	(*NoteCrashesRequest)(nil),        // 113: writ.node.v1.NoteCrashesRequest
+	(*NoteCrashesResponse)(nil),       // 114: writ.node.v1.NoteCrashesResponse
+	(*GuaranteeRequest)(nil),          // 115: writ.node.v1.GuaranteeRequest
+	(*GuaranteeResponse)(nil),         // 116: writ.node.v1.GuaranteeResponse
+	(*AuditFindingsRequest)(nil),      // 117: writ.node.v1.AuditFindingsRequest
+	(*AuditFindingsResponse)(nil),     // 118: writ.node.v1.AuditFindingsResponse
+	(*CountEventsRequest)(nil),        // 119: writ.node.v1.CountEventsRequest
+	(*CountEventsResponse)(nil),       // 120: writ.node.v1.CountEventsResponse
+	(*InspectRequest)(nil),            // 121: writ.node.v1.InspectRequest
+	(*InspectResponse)(nil),           // 122: writ.node.v1.InspectResponse
+	(*InspectedLane)(nil),             // 123: writ.node.v1.InspectedLane
+	(*PurgeLogRequest)(nil),           // 124: writ.node.v1.PurgeLogRequest
+	(*LogWait)(nil),                   // 125: writ.node.v1.LogWait
+	(*PurgeLogResponse)(nil),          // 126: writ.node.v1.PurgeLogResponse
+	nil,                               // 127: writ.node.v1.MetaState.NodesEntry
+	nil,                               // 128: writ.node.v1.MetaState.SinksEntry
+	nil,                               // 129: writ.node.v1.MetaState.SourcesEntry
+	nil,                               // 130: writ.node.v1.MetaState.AppsEntry
+	nil,                               // 131: writ.node.v1.MetaState.KindRecordsEntry
+	nil,                               // 132: writ.node.v1.Contract.WindowByKindEntry
+	nil,                               // 133: writ.node.v1.KindSchema.CommandsEntry
+	nil,                               // 134: writ.node.v1.KindSchema.QueriesEntry
+	nil,                               // 135: writ.node.v1.KindSchema.JournalsEntry
+	nil,                               // 136: writ.node.v1.KindOptions.RetentionsEntry
+	nil,                               // 137: writ.node.v1.KindOptions.KeyNamesEntry
+	nil,                               // 138: writ.node.v1.KindOptions.TablesEntry
+	nil,                               // 139: writ.node.v1.KindOptions.SagasEntry
+	(*KindOptions_Retention)(nil),     // 140: writ.node.v1.KindOptions.Retention
+	nil,                               // 141: writ.node.v1.SchemaHistory.ProgramsEntry
+	nil,                               // 142: writ.node.v1.SchemaHistory.NodesEntry
+	nil,                               // 143: writ.node.v1.ProgramHistory.KindsEntry
+	nil,                               // 144: writ.node.v1.ProgramHistory.RemovedEntry
+	nil,                               // 145: writ.node.v1.KindHistory.FormerCommandsEntry
+	nil,                               // 146: writ.node.v1.KindHistory.FormerTablesEntry
+	nil,                               // 147: writ.node.v1.KindHistory.FormerJournalsEntry
+	nil,                               // 148: writ.node.v1.KindRecord.RemovedEntry
+	nil,                               // 149: writ.node.v1.RecordKindsRequest.RecordsEntry
+	nil,                               // 150: writ.node.v1.RecordKindsRequest.ReplacesEntry
+	nil,                               // 151: writ.node.v1.StatusResponse.SchemasEntry
+	nil,                               // 152: writ.node.v1.ShardStatus.FollowerLagEntry
+	nil,                               // 153: writ.node.v1.LaneComparison.MarkedEntry
+	nil,                               // 154: writ.node.v1.LaneComparison.SkippedEntry
+	nil,                               // 155: writ.node.v1.SetContractRequest.WindowByKindEntry
+	(*v1.SubmitRequest)(nil),          // 156: writ.v1.SubmitRequest
+	(*v1.ReadRequest)(nil),            // 157: writ.v1.ReadRequest
+	(*v1.OutcomeRequest)(nil),         // 158: writ.v1.OutcomeRequest
+	(*v1.SubmitResponse)(nil),         // 159: writ.v1.SubmitResponse
+	(*v1.ReadResponse)(nil),           // 160: writ.v1.ReadResponse
+	(*v1.OutcomeResponse)(nil),        // 161: writ.v1.OutcomeResponse
+	(*v11.Row)(nil),                   // 162: writ.record.v1.Row
+	(*v11.Purge)(nil),                 // 163: writ.record.v1.Purge
+	(*v12.Answer)(nil),                // 164: writ.sink.v1.Answer
+	(*status.Status)(nil),             // 165: google.rpc.Status
+	(*Link)(nil),                      // 166: writ.node.v1.Link
+	(*NodeApps)(nil),                  // 167: writ.node.v1.NodeApps
+	(*ListSagasRequest)(nil),          // 168: writ.node.v1.ListSagasRequest
+	(*Restore)(nil),                   // 169: writ.node.v1.Restore
+	(*AuditLog)(nil),                  // 170: writ.node.v1.AuditLog
+	(*AutoSplit)(nil),                 // 171: writ.node.v1.AutoSplit
+	(*v13.Request)(nil),               // 172: writ.app.v1.Request
+	(*v1.Precondition)(nil),           // 173: writ.v1.Precondition
+	(*v1.Problem)(nil),                // 174: writ.v1.Problem
+	(*SplitStatus)(nil),               // 175: writ.node.v1.SplitStatus
+	(*SplitProgress)(nil),             // 176: writ.node.v1.SplitProgress
+	(*v11.Ref)(nil),                   // 177: writ.record.v1.Ref
+	(*v11.Lane)(nil),                  // 178: writ.record.v1.Lane
+	(v11.Lane_Status)(0),              // 179: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                 // 180: writ.record.v1.Timer
+	(*v11.Counters)(nil),              // 181: writ.record.v1.Counters
+	(*v1.Guarantee)(nil),              // 182: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),          // 183: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),             // 184: writ.record.v1.KeyRecord
+	(*v12.Ledger)(nil),                // 185: writ.sink.v1.Ledger
+	(*Definition)(nil),                // 186: writ.node.v1.Definition
+	(*App)(nil),                       // 187: writ.node.v1.App
+	(*v13.Saga)(nil),                  // 188: writ.app.v1.Saga
+	(*SearchRequest)(nil),             // 189: writ.node.v1.SearchRequest
+	(*SplitRequest)(nil),              // 190: writ.node.v1.SplitRequest
+	(*ResumeRequest)(nil),             // 191: writ.node.v1.ResumeRequest
+	(*ChangeSagaRequest)(nil),         // 192: writ.node.v1.ChangeSagaRequest
+	(*RepairEntityRequest)(nil),       // 193: writ.node.v1.RepairEntityRequest
+	(*DeployRequest)(nil),             // 194: writ.node.v1.DeployRequest
+	(*CheckAppRequest)(nil),           // 195: writ.node.v1.CheckAppRequest
+	(*ListAppsRequest)(nil),           // 196: writ.node.v1.ListAppsRequest
+	(*ListDefinitionsRequest)(nil),    // 197: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 198: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 199: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 200: writ.node.v1.CountCallsRequest
+	(*EraseCallReasonsRequest)(nil),   // 201: writ.node.v1.EraseCallReasonsRequest
+	(*SearchResponse)(nil),            // 202: writ.node.v1.SearchResponse
+	(*ListSagasResponse)(nil),         // 203: writ.node.v1.ListSagasResponse
+	(*SplitResponse)(nil),             // 204: writ.node.v1.SplitResponse
+	(*ResumeResponse)(nil),            // 205: writ.node.v1.ResumeResponse
+	(*ChangeSagaResponse)(nil),        // 206: writ.node.v1.ChangeSagaResponse
+	(*RepairEntityResponse)(nil),      // 207: writ.node.v1.RepairEntityResponse
+	(*DeployResponse)(nil),            // 208: writ.node.v1.DeployResponse
+	(*CheckAppResponse)(nil),          // 209: writ.node.v1.CheckAppResponse
+	(*ListAppsResponse)(nil),          // 210: writ.node.v1.ListAppsResponse
+	(*ListDefinitionsResponse)(nil),   // 211: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 212: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 213: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 214: writ.node.v1.CountCallsResponse
+	(*EraseCallReasonsResponse)(nil),  // 215: writ.node.v1.EraseCallReasonsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
 	7,   // 0: writ.node.v1.ForwardRequest.job:type_name -> writ.node.v1.JobCall
-	145, // 1: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
-	146, // 2: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
-	147, // 3: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
-	147, // 4: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
-	148, // 5: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
-	149, // 6: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
-	150, // 7: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
+	156, // 1: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
+	157, // 2: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
+	158, // 3: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
+	158, // 4: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
+	159, // 5: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
+	160, // 6: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
+	161, // 7: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
 	8,   // 8: writ.node.v1.ForwardResponse.job:type_name -> writ.node.v1.JobAnswer
-	151, // 9: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
-	152, // 10: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
+	162, // 9: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
+	163, // 10: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
 	14,  // 11: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
-	152, // 12: writ.node.v1.DeliverResponse.purge:type_name -> writ.record.v1.Purge
-	153, // 13: writ.node.v1.DeliverResponse.answer:type_name -> writ.sink.v1.Answer
+	163, // 12: writ.node.v1.DeliverResponse.purge:type_name -> writ.record.v1.Purge
+	164, // 13: writ.node.v1.DeliverResponse.answer:type_name -> writ.sink.v1.Answer
 	9,   // 14: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
 	11,  // 15: writ.node.v1.DeliverBatchRequest.bundle:type_name -> writ.node.v1.DeliverBatchRequest
 	13,  // 16: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
 	10,  // 17: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
-	154, // 18: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
+	165, // 18: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
 	0,   // 19: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
-	54,  // 20: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
-	155, // 21: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
-	156, // 22: writ.node.v1.ReportResponse.apps:type_name -> writ.node.v1.NodeApps
-	116, // 23: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
-	29,  // 24: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
-	31,  // 25: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
-	27,  // 26: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
-	26,  // 27: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
-	157, // 28: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
-	117, // 29: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
-	118, // 30: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
-	25,  // 31: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
-	158, // 32: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
-	24,  // 33: writ.node.v1.MetaState.splits:type_name -> writ.node.v1.Split
-	159, // 34: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
-	119, // 35: writ.node.v1.MetaState.apps:type_name -> writ.node.v1.MetaState.AppsEntry
-	120, // 36: writ.node.v1.MetaState.kind_records:type_name -> writ.node.v1.MetaState.KindRecordsEntry
-	43,  // 37: writ.node.v1.MetaState.schema_history:type_name -> writ.node.v1.SchemaHistory
-	38,  // 38: writ.node.v1.MetaState.stop_reservation:type_name -> writ.node.v1.StopReservation
-	1,   // 39: writ.node.v1.Split.phase:type_name -> writ.node.v1.Split.Phase
-	29,  // 40: writ.node.v1.Split.children:type_name -> writ.node.v1.ShardPlacement
-	2,   // 41: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
-	30,  // 42: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
-	121, // 43: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
-	23,  // 44: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
-	33,  // 45: writ.node.v1.MetaCommand.patch:type_name -> writ.node.v1.Patch
-	34,  // 46: writ.node.v1.Patch.fields:type_name -> writ.node.v1.FieldPatch
-	35,  // 47: writ.node.v1.FieldPatch.runs:type_name -> writ.node.v1.ListRun
-	33,  // 48: writ.node.v1.FieldPatch.patch:type_name -> writ.node.v1.Patch
-	37,  // 49: writ.node.v1.ReserveStopResponse.check:type_name -> writ.node.v1.StopCheck
-	122, // 50: writ.node.v1.KindSchema.commands:type_name -> writ.node.v1.KindSchema.CommandsEntry
-	123, // 51: writ.node.v1.KindSchema.queries:type_name -> writ.node.v1.KindSchema.QueriesEntry
-	124, // 52: writ.node.v1.KindSchema.journals:type_name -> writ.node.v1.KindSchema.JournalsEntry
-	42,  // 53: writ.node.v1.KindSchema.options:type_name -> writ.node.v1.KindOptions
-	125, // 54: writ.node.v1.KindOptions.retentions:type_name -> writ.node.v1.KindOptions.RetentionsEntry
-	126, // 55: writ.node.v1.KindOptions.key_names:type_name -> writ.node.v1.KindOptions.KeyNamesEntry
-	127, // 56: writ.node.v1.KindOptions.tables:type_name -> writ.node.v1.KindOptions.TablesEntry
-	128, // 57: writ.node.v1.KindOptions.sagas:type_name -> writ.node.v1.KindOptions.SagasEntry
-	160, // 58: writ.node.v1.KindOptions.requests:type_name -> writ.app.v1.Request
-	130, // 59: writ.node.v1.SchemaHistory.programs:type_name -> writ.node.v1.SchemaHistory.ProgramsEntry
-	131, // 60: writ.node.v1.SchemaHistory.nodes:type_name -> writ.node.v1.SchemaHistory.NodesEntry
-	132, // 61: writ.node.v1.ProgramHistory.kinds:type_name -> writ.node.v1.ProgramHistory.KindsEntry
-	133, // 62: writ.node.v1.ProgramHistory.removed:type_name -> writ.node.v1.ProgramHistory.RemovedEntry
-	41,  // 63: writ.node.v1.KindHistory.schema:type_name -> writ.node.v1.KindSchema
-	134, // 64: writ.node.v1.KindHistory.former_commands:type_name -> writ.node.v1.KindHistory.FormerCommandsEntry
-	135, // 65: writ.node.v1.KindHistory.former_tables:type_name -> writ.node.v1.KindHistory.FormerTablesEntry
-	136, // 66: writ.node.v1.KindHistory.former_journals:type_name -> writ.node.v1.KindHistory.FormerJournalsEntry
-	43,  // 67: writ.node.v1.GetSchemaHistoryResponse.history:type_name -> writ.node.v1.SchemaHistory
-	41,  // 68: writ.node.v1.KindRecord.schema:type_name -> writ.node.v1.KindSchema
-	137, // 69: writ.node.v1.KindRecord.removed:type_name -> writ.node.v1.KindRecord.RemovedEntry
-	138, // 70: writ.node.v1.RecordKindsRequest.records:type_name -> writ.node.v1.RecordKindsRequest.RecordsEntry
-	139, // 71: writ.node.v1.RecordKindsRequest.replaces:type_name -> writ.node.v1.RecordKindsRequest.ReplacesEntry
-	44,  // 72: writ.node.v1.RecordKindsRequest.version:type_name -> writ.node.v1.ProgramHistory
-	23,  // 73: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
-	54,  // 74: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
-	55,  // 75: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
-	161, // 76: writ.node.v1.StatusResponse.warnings:type_name -> writ.v1.Precondition
-	37,  // 77: writ.node.v1.StatusResponse.stop_check:type_name -> writ.node.v1.StopCheck
-	162, // 78: writ.node.v1.StatusResponse.problems:type_name -> writ.v1.Problem
-	163, // 79: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
-	54,  // 80: writ.node.v1.StatusResponse.children:type_name -> writ.node.v1.ShardStatus
-	140, // 81: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
-	164, // 82: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
-	141, // 83: writ.node.v1.ShardStatus.follower_lag:type_name -> writ.node.v1.ShardStatus.FollowerLagEntry
-	59,  // 84: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
-	58,  // 85: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
-	142, // 86: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
-	143, // 87: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
-	165, // 88: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	165, // 89: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
-	67,  // 90: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	99,  // 91: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
-	165, // 92: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	165, // 93: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	166, // 94: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	99,  // 95: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	68,  // 96: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	151, // 97: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	99,  // 98: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	3,   // 99: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
-	68,  // 100: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	67,  // 101: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	151, // 102: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	167, // 103: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	165, // 104: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
-	4,   // 105: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
-	165, // 106: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	168, // 107: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	83,  // 108: writ.node.v1.ListBusiestResponse.entities:type_name -> writ.node.v1.BusyEntity
-	165, // 109: writ.node.v1.BusyEntity.entity:type_name -> writ.record.v1.Ref
-	85,  // 110: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
-	2,   // 111: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	144, // 112: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
-	31,  // 113: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
-	27,  // 114: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
-	27,  // 115: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	165, // 116: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	165, // 117: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	99,  // 118: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	101, // 119: writ.node.v1.LookupLanesRequest.fingerprints:type_name -> writ.node.v1.FingerprintQuery
-	61,  // 120: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	169, // 121: writ.node.v1.LookupLanesResponse.counters:type_name -> writ.record.v1.Counters
-	25,  // 122: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	170, // 123: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	165, // 124: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	165, // 125: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	171, // 126: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	172, // 127: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	113, // 128: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	61,  // 129: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	173, // 130: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	168, // 131: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
-	165, // 132: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	166, // 133: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	151, // 134: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	28,  // 135: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	174, // 136: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	174, // 137: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	175, // 138: writ.node.v1.MetaState.AppsEntry.value:type_name -> writ.node.v1.App
-	48,  // 139: writ.node.v1.MetaState.KindRecordsEntry.value:type_name -> writ.node.v1.KindRecord
-	129, // 140: writ.node.v1.KindOptions.RetentionsEntry.value:type_name -> writ.node.v1.KindOptions.Retention
-	176, // 141: writ.node.v1.KindOptions.SagasEntry.value:type_name -> writ.app.v1.Saga
-	44,  // 142: writ.node.v1.SchemaHistory.ProgramsEntry.value:type_name -> writ.node.v1.ProgramHistory
-	45,  // 143: writ.node.v1.ProgramHistory.KindsEntry.value:type_name -> writ.node.v1.KindHistory
-	48,  // 144: writ.node.v1.RecordKindsRequest.RecordsEntry.value:type_name -> writ.node.v1.KindRecord
-	41,  // 145: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
-	5,   // 146: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	11,  // 147: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
-	15,  // 148: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	17,  // 149: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	19,  // 150: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	21,  // 151: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	100, // 152: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	103, // 153: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	105, // 154: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	177, // 155: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
-	36,  // 156: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	56,  // 157: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	60,  // 158: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	62,  // 159: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	66,  // 160: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	89,  // 161: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	91,  // 162: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	178, // 163: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
-	63,  // 164: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
-	114, // 165: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
-	39,  // 166: writ.node.v1.AdminService.ReserveStop:input_type -> writ.node.v1.ReserveStopRequest
-	93,  // 167: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	179, // 168: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	95,  // 169: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	107, // 170: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	109, // 171: writ.node.v1.AdminService.CountEvents:input_type -> writ.node.v1.CountEventsRequest
-	69,  // 172: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	71,  // 173: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	97,  // 174: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	75,  // 175: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	76,  // 176: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
-	180, // 177: writ.node.v1.AdminService.ListSagas:input_type -> writ.node.v1.ListSagasRequest
-	181, // 178: writ.node.v1.AdminService.ChangeSaga:input_type -> writ.node.v1.ChangeSagaRequest
-	78,  // 179: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
-	182, // 180: writ.node.v1.AdminService.RepairEntity:input_type -> writ.node.v1.RepairEntityRequest
-	51,  // 181: writ.node.v1.AdminService.AcceptKinds:input_type -> writ.node.v1.AcceptKindsRequest
-	49,  // 182: writ.node.v1.AdminService.RecordKinds:input_type -> writ.node.v1.RecordKindsRequest
-	46,  // 183: writ.node.v1.AdminService.GetSchemaHistory:input_type -> writ.node.v1.GetSchemaHistoryRequest
-	84,  // 184: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	81,  // 185: writ.node.v1.AdminService.ListBusiest:input_type -> writ.node.v1.ListBusiestRequest
-	87,  // 186: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	73,  // 187: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	111, // 188: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	183, // 189: writ.node.v1.AdminService.Deploy:input_type -> writ.node.v1.DeployRequest
-	184, // 190: writ.node.v1.AdminService.CheckApp:input_type -> writ.node.v1.CheckAppRequest
-	185, // 191: writ.node.v1.AdminService.ListApps:input_type -> writ.node.v1.ListAppsRequest
-	186, // 192: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	187, // 193: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	188, // 194: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	189, // 195: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	190, // 196: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
-	6,   // 197: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	12,  // 198: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	16,  // 199: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	18,  // 200: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	20,  // 201: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	22,  // 202: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	102, // 203: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	104, // 204: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	106, // 205: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	191, // 206: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	53,  // 207: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	57,  // 208: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	61,  // 209: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	65,  // 210: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	68,  // 211: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	90,  // 212: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	92,  // 213: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	192, // 214: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
-	64,  // 215: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	115, // 216: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
-	40,  // 217: writ.node.v1.AdminService.ReserveStop:output_type -> writ.node.v1.ReserveStopResponse
-	94,  // 218: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	193, // 219: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	96,  // 220: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	108, // 221: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	110, // 222: writ.node.v1.AdminService.CountEvents:output_type -> writ.node.v1.CountEventsResponse
-	70,  // 223: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	72,  // 224: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	98,  // 225: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	80,  // 226: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	77,  // 227: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
-	194, // 228: writ.node.v1.AdminService.ListSagas:output_type -> writ.node.v1.ListSagasResponse
-	195, // 229: writ.node.v1.AdminService.ChangeSaga:output_type -> writ.node.v1.ChangeSagaResponse
-	79,  // 230: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
-	196, // 231: writ.node.v1.AdminService.RepairEntity:output_type -> writ.node.v1.RepairEntityResponse
-	52,  // 232: writ.node.v1.AdminService.AcceptKinds:output_type -> writ.node.v1.AcceptKindsResponse
-	50,  // 233: writ.node.v1.AdminService.RecordKinds:output_type -> writ.node.v1.RecordKindsResponse
-	47,  // 234: writ.node.v1.AdminService.GetSchemaHistory:output_type -> writ.node.v1.GetSchemaHistoryResponse
-	86,  // 235: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	82,  // 236: writ.node.v1.AdminService.ListBusiest:output_type -> writ.node.v1.ListBusiestResponse
-	88,  // 237: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	74,  // 238: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	112, // 239: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	197, // 240: writ.node.v1.AdminService.Deploy:output_type -> writ.node.v1.DeployResponse
-	198, // 241: writ.node.v1.AdminService.CheckApp:output_type -> writ.node.v1.CheckAppResponse
-	199, // 242: writ.node.v1.AdminService.ListApps:output_type -> writ.node.v1.ListAppsResponse
-	200, // 243: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	201, // 244: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	202, // 245: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	203, // 246: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	204, // 247: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
-	197, // [197:248] is the sub-list for method output_type
-	146, // [146:197] is the sub-list for method input_type
-	146, // [146:146] is the sub-list for extension type_name
-	146, // [146:146] is the sub-list for extension extendee
-	0,   // [0:146] is the sub-list for field type_name
+	64,  // 20: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
+	166, // 21: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
+	167, // 22: writ.node.v1.ReportResponse.apps:type_name -> writ.node.v1.NodeApps
+	109, // 23: writ.node.v1.RedeliverRequest.lane:type_name -> writ.node.v1.LaneName
+	168, // 24: writ.node.v1.ShardSagasRequest.request:type_name -> writ.node.v1.ListSagasRequest
+	30,  // 25: writ.node.v1.CountWaitingResponse.counts:type_name -> writ.node.v1.WaitingCount
+	127, // 26: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
+	39,  // 27: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
+	41,  // 28: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
+	37,  // 29: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
+	36,  // 30: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
+	169, // 31: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
+	128, // 32: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
+	129, // 33: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
+	35,  // 34: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
+	170, // 35: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
+	34,  // 36: writ.node.v1.MetaState.splits:type_name -> writ.node.v1.Split
+	171, // 37: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
+	130, // 38: writ.node.v1.MetaState.apps:type_name -> writ.node.v1.MetaState.AppsEntry
+	131, // 39: writ.node.v1.MetaState.kind_records:type_name -> writ.node.v1.MetaState.KindRecordsEntry
+	53,  // 40: writ.node.v1.MetaState.schema_history:type_name -> writ.node.v1.SchemaHistory
+	48,  // 41: writ.node.v1.MetaState.stop_reservation:type_name -> writ.node.v1.StopReservation
+	1,   // 42: writ.node.v1.Split.phase:type_name -> writ.node.v1.Split.Phase
+	39,  // 43: writ.node.v1.Split.children:type_name -> writ.node.v1.ShardPlacement
+	2,   // 44: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
+	40,  // 45: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
+	132, // 46: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
+	33,  // 47: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
+	43,  // 48: writ.node.v1.MetaCommand.patch:type_name -> writ.node.v1.Patch
+	44,  // 49: writ.node.v1.Patch.fields:type_name -> writ.node.v1.FieldPatch
+	45,  // 50: writ.node.v1.FieldPatch.runs:type_name -> writ.node.v1.ListRun
+	43,  // 51: writ.node.v1.FieldPatch.patch:type_name -> writ.node.v1.Patch
+	47,  // 52: writ.node.v1.ReserveStopResponse.check:type_name -> writ.node.v1.StopCheck
+	133, // 53: writ.node.v1.KindSchema.commands:type_name -> writ.node.v1.KindSchema.CommandsEntry
+	134, // 54: writ.node.v1.KindSchema.queries:type_name -> writ.node.v1.KindSchema.QueriesEntry
+	135, // 55: writ.node.v1.KindSchema.journals:type_name -> writ.node.v1.KindSchema.JournalsEntry
+	52,  // 56: writ.node.v1.KindSchema.options:type_name -> writ.node.v1.KindOptions
+	136, // 57: writ.node.v1.KindOptions.retentions:type_name -> writ.node.v1.KindOptions.RetentionsEntry
+	137, // 58: writ.node.v1.KindOptions.key_names:type_name -> writ.node.v1.KindOptions.KeyNamesEntry
+	138, // 59: writ.node.v1.KindOptions.tables:type_name -> writ.node.v1.KindOptions.TablesEntry
+	139, // 60: writ.node.v1.KindOptions.sagas:type_name -> writ.node.v1.KindOptions.SagasEntry
+	172, // 61: writ.node.v1.KindOptions.requests:type_name -> writ.app.v1.Request
+	141, // 62: writ.node.v1.SchemaHistory.programs:type_name -> writ.node.v1.SchemaHistory.ProgramsEntry
+	142, // 63: writ.node.v1.SchemaHistory.nodes:type_name -> writ.node.v1.SchemaHistory.NodesEntry
+	143, // 64: writ.node.v1.ProgramHistory.kinds:type_name -> writ.node.v1.ProgramHistory.KindsEntry
+	144, // 65: writ.node.v1.ProgramHistory.removed:type_name -> writ.node.v1.ProgramHistory.RemovedEntry
+	51,  // 66: writ.node.v1.KindHistory.schema:type_name -> writ.node.v1.KindSchema
+	145, // 67: writ.node.v1.KindHistory.former_commands:type_name -> writ.node.v1.KindHistory.FormerCommandsEntry
+	146, // 68: writ.node.v1.KindHistory.former_tables:type_name -> writ.node.v1.KindHistory.FormerTablesEntry
+	147, // 69: writ.node.v1.KindHistory.former_journals:type_name -> writ.node.v1.KindHistory.FormerJournalsEntry
+	53,  // 70: writ.node.v1.GetSchemaHistoryResponse.history:type_name -> writ.node.v1.SchemaHistory
+	51,  // 71: writ.node.v1.KindRecord.schema:type_name -> writ.node.v1.KindSchema
+	148, // 72: writ.node.v1.KindRecord.removed:type_name -> writ.node.v1.KindRecord.RemovedEntry
+	149, // 73: writ.node.v1.RecordKindsRequest.records:type_name -> writ.node.v1.RecordKindsRequest.RecordsEntry
+	150, // 74: writ.node.v1.RecordKindsRequest.replaces:type_name -> writ.node.v1.RecordKindsRequest.ReplacesEntry
+	54,  // 75: writ.node.v1.RecordKindsRequest.version:type_name -> writ.node.v1.ProgramHistory
+	33,  // 76: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
+	64,  // 77: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
+	65,  // 78: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
+	173, // 79: writ.node.v1.StatusResponse.warnings:type_name -> writ.v1.Precondition
+	47,  // 80: writ.node.v1.StatusResponse.stop_check:type_name -> writ.node.v1.StopCheck
+	174, // 81: writ.node.v1.StatusResponse.problems:type_name -> writ.v1.Problem
+	175, // 82: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
+	64,  // 83: writ.node.v1.StatusResponse.children:type_name -> writ.node.v1.ShardStatus
+	151, // 84: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
+	176, // 85: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
+	152, // 86: writ.node.v1.ShardStatus.follower_lag:type_name -> writ.node.v1.ShardStatus.FollowerLagEntry
+	69,  // 87: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
+	68,  // 88: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
+	153, // 89: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	154, // 90: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	177, // 91: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	177, // 92: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	77,  // 93: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
+	109, // 94: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
+	177, // 95: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	177, // 96: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	178, // 97: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	109, // 98: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	78,  // 99: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	162, // 100: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	109, // 101: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	3,   // 102: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
+	78,  // 103: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	77,  // 104: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
+	162, // 105: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	179, // 106: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	177, // 107: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
+	4,   // 108: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
+	177, // 109: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	180, // 110: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	93,  // 111: writ.node.v1.ListBusiestResponse.entities:type_name -> writ.node.v1.BusyEntity
+	177, // 112: writ.node.v1.BusyEntity.entity:type_name -> writ.record.v1.Ref
+	95,  // 113: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	2,   // 114: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
+	155, // 115: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	41,  // 116: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
+	37,  // 117: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
+	37,  // 118: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
+	177, // 119: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	177, // 120: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	109, // 121: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	111, // 122: writ.node.v1.LookupLanesRequest.fingerprints:type_name -> writ.node.v1.FingerprintQuery
+	71,  // 123: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	181, // 124: writ.node.v1.LookupLanesResponse.counters:type_name -> writ.record.v1.Counters
+	35,  // 125: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
+	182, // 126: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	177, // 127: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	177, // 128: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	183, // 129: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	184, // 130: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	123, // 131: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	71,  // 132: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	185, // 133: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	180, // 134: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
+	177, // 135: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	178, // 136: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	162, // 137: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	125, // 138: writ.node.v1.PurgeLogRequest.waits:type_name -> writ.node.v1.LogWait
+	125, // 139: writ.node.v1.PurgeLogResponse.waits:type_name -> writ.node.v1.LogWait
+	38,  // 140: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	186, // 141: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	186, // 142: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	187, // 143: writ.node.v1.MetaState.AppsEntry.value:type_name -> writ.node.v1.App
+	58,  // 144: writ.node.v1.MetaState.KindRecordsEntry.value:type_name -> writ.node.v1.KindRecord
+	140, // 145: writ.node.v1.KindOptions.RetentionsEntry.value:type_name -> writ.node.v1.KindOptions.Retention
+	188, // 146: writ.node.v1.KindOptions.SagasEntry.value:type_name -> writ.app.v1.Saga
+	54,  // 147: writ.node.v1.SchemaHistory.ProgramsEntry.value:type_name -> writ.node.v1.ProgramHistory
+	55,  // 148: writ.node.v1.ProgramHistory.KindsEntry.value:type_name -> writ.node.v1.KindHistory
+	58,  // 149: writ.node.v1.RecordKindsRequest.RecordsEntry.value:type_name -> writ.node.v1.KindRecord
+	51,  // 150: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
+	5,   // 151: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	11,  // 152: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
+	15,  // 153: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	17,  // 154: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	19,  // 155: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	21,  // 156: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	110, // 157: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	113, // 158: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	115, // 159: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	189, // 160: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	23,  // 161: writ.node.v1.NodeService.Redeliver:input_type -> writ.node.v1.RedeliverRequest
+	25,  // 162: writ.node.v1.NodeService.RaiseFormat:input_type -> writ.node.v1.RaiseFormatRequest
+	27,  // 163: writ.node.v1.NodeService.ShardSagas:input_type -> writ.node.v1.ShardSagasRequest
+	28,  // 164: writ.node.v1.NodeService.CountWaiting:input_type -> writ.node.v1.CountWaitingRequest
+	31,  // 165: writ.node.v1.NodeService.SourceBacklog:input_type -> writ.node.v1.SourceBacklogRequest
+	46,  // 166: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	66,  // 167: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	70,  // 168: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	72,  // 169: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	76,  // 170: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	99,  // 171: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	101, // 172: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	190, // 173: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
+	73,  // 174: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
+	124, // 175: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
+	49,  // 176: writ.node.v1.AdminService.ReserveStop:input_type -> writ.node.v1.ReserveStopRequest
+	103, // 177: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	191, // 178: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	105, // 179: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	117, // 180: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	119, // 181: writ.node.v1.AdminService.CountEvents:input_type -> writ.node.v1.CountEventsRequest
+	79,  // 182: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	81,  // 183: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	107, // 184: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	85,  // 185: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	86,  // 186: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
+	168, // 187: writ.node.v1.AdminService.ListSagas:input_type -> writ.node.v1.ListSagasRequest
+	192, // 188: writ.node.v1.AdminService.ChangeSaga:input_type -> writ.node.v1.ChangeSagaRequest
+	88,  // 189: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
+	193, // 190: writ.node.v1.AdminService.RepairEntity:input_type -> writ.node.v1.RepairEntityRequest
+	61,  // 191: writ.node.v1.AdminService.AcceptKinds:input_type -> writ.node.v1.AcceptKindsRequest
+	59,  // 192: writ.node.v1.AdminService.RecordKinds:input_type -> writ.node.v1.RecordKindsRequest
+	56,  // 193: writ.node.v1.AdminService.GetSchemaHistory:input_type -> writ.node.v1.GetSchemaHistoryRequest
+	94,  // 194: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	91,  // 195: writ.node.v1.AdminService.ListBusiest:input_type -> writ.node.v1.ListBusiestRequest
+	97,  // 196: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	83,  // 197: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	121, // 198: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	194, // 199: writ.node.v1.AdminService.Deploy:input_type -> writ.node.v1.DeployRequest
+	195, // 200: writ.node.v1.AdminService.CheckApp:input_type -> writ.node.v1.CheckAppRequest
+	196, // 201: writ.node.v1.AdminService.ListApps:input_type -> writ.node.v1.ListAppsRequest
+	197, // 202: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	198, // 203: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	199, // 204: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	200, // 205: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	201, // 206: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
+	6,   // 207: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	12,  // 208: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	16,  // 209: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	18,  // 210: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	20,  // 211: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	22,  // 212: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	112, // 213: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	114, // 214: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	116, // 215: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	202, // 216: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	24,  // 217: writ.node.v1.NodeService.Redeliver:output_type -> writ.node.v1.RedeliverResponse
+	26,  // 218: writ.node.v1.NodeService.RaiseFormat:output_type -> writ.node.v1.RaiseFormatResponse
+	203, // 219: writ.node.v1.NodeService.ShardSagas:output_type -> writ.node.v1.ListSagasResponse
+	29,  // 220: writ.node.v1.NodeService.CountWaiting:output_type -> writ.node.v1.CountWaitingResponse
+	32,  // 221: writ.node.v1.NodeService.SourceBacklog:output_type -> writ.node.v1.SourceBacklogResponse
+	63,  // 222: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	67,  // 223: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	71,  // 224: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	75,  // 225: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	78,  // 226: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	100, // 227: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	102, // 228: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	204, // 229: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
+	74,  // 230: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	126, // 231: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	50,  // 232: writ.node.v1.AdminService.ReserveStop:output_type -> writ.node.v1.ReserveStopResponse
+	104, // 233: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	205, // 234: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	106, // 235: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	118, // 236: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	120, // 237: writ.node.v1.AdminService.CountEvents:output_type -> writ.node.v1.CountEventsResponse
+	80,  // 238: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	82,  // 239: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	108, // 240: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	90,  // 241: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	87,  // 242: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
+	203, // 243: writ.node.v1.AdminService.ListSagas:output_type -> writ.node.v1.ListSagasResponse
+	206, // 244: writ.node.v1.AdminService.ChangeSaga:output_type -> writ.node.v1.ChangeSagaResponse
+	89,  // 245: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
+	207, // 246: writ.node.v1.AdminService.RepairEntity:output_type -> writ.node.v1.RepairEntityResponse
+	62,  // 247: writ.node.v1.AdminService.AcceptKinds:output_type -> writ.node.v1.AcceptKindsResponse
+	60,  // 248: writ.node.v1.AdminService.RecordKinds:output_type -> writ.node.v1.RecordKindsResponse
+	57,  // 249: writ.node.v1.AdminService.GetSchemaHistory:output_type -> writ.node.v1.GetSchemaHistoryResponse
+	96,  // 250: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	92,  // 251: writ.node.v1.AdminService.ListBusiest:output_type -> writ.node.v1.ListBusiestResponse
+	98,  // 252: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	84,  // 253: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	122, // 254: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	208, // 255: writ.node.v1.AdminService.Deploy:output_type -> writ.node.v1.DeployResponse
+	209, // 256: writ.node.v1.AdminService.CheckApp:output_type -> writ.node.v1.CheckAppResponse
+	210, // 257: writ.node.v1.AdminService.ListApps:output_type -> writ.node.v1.ListAppsResponse
+	211, // 258: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	212, // 259: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	213, // 260: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	214, // 261: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	215, // 262: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
+	207, // [207:263] is the sub-list for method output_type
+	151, // [151:207] is the sub-list for method input_type
+	151, // [151:151] is the sub-list for extension type_name
+	151, // [151:151] is the sub-list for extension extendee
+	0,   // [0:151] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }
@@ -10357,19 +11068,20 @@ func file_writ_node_v1_node_proto_init() {
 	}
 	file_writ_node_v1_node_proto_msgTypes[14].OneofWrappers = []any{}
 	file_writ_node_v1_node_proto_msgTypes[17].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[49].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[50].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[65].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[27].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[59].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[60].OneofWrappers = []any{}
 	file_writ_node_v1_node_proto_msgTypes[75].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[90].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[105].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[85].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[100].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[115].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_node_proto_rawDesc), len(file_writ_node_v1_node_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   140,
+			NumMessages:   151,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

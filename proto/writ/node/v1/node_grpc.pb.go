@@ -32,6 +32,11 @@ const (
 	NodeService_NoteCrashes_FullMethodName   = "/writ.node.v1.NodeService/NoteCrashes"
 	NodeService_Guarantee_FullMethodName     = "/writ.node.v1.NodeService/Guarantee"
 	NodeService_Search_FullMethodName        = "/writ.node.v1.NodeService/Search"
+	NodeService_Redeliver_FullMethodName     = "/writ.node.v1.NodeService/Redeliver"
+	NodeService_RaiseFormat_FullMethodName   = "/writ.node.v1.NodeService/RaiseFormat"
+	NodeService_ShardSagas_FullMethodName    = "/writ.node.v1.NodeService/ShardSagas"
+	NodeService_CountWaiting_FullMethodName  = "/writ.node.v1.NodeService/CountWaiting"
+	NodeService_SourceBacklog_FullMethodName = "/writ.node.v1.NodeService/SourceBacklog"
 )
 
 // NodeServiceClient is the client API for NodeService service.
@@ -64,6 +69,16 @@ type NodeServiceClient interface {
 	Guarantee(ctx context.Context, in *GuaranteeRequest, opts ...grpc.CallOption) (*GuaranteeResponse, error)
 	// Search asks a replica for its part of a list, a history or a stream of changes.
 	Search(ctx context.Context, in *SearchRequest, opts ...grpc.CallOption) (*SearchResponse, error)
+	// Redeliver wakes the lane of an event, or replays it if it is parked because that event's outcome is unknown.
+	Redeliver(ctx context.Context, in *RedeliverRequest, opts ...grpc.CallOption) (*RedeliverResponse, error)
+	// RaiseFormat writes a log entry without any other effect, by which an idle shard reaches the active format.
+	RaiseFormat(ctx context.Context, in *RaiseFormatRequest, opts ...grpc.CallOption) (*RaiseFormatResponse, error)
+	// ShardSagas returns one page of a shard's sagas.
+	ShardSagas(ctx context.Context, in *ShardSagasRequest, opts ...grpc.CallOption) (*ListSagasResponse, error)
+	// CountWaiting counts a shard's timers and waiting events by the handler that they need.
+	CountWaiting(ctx context.Context, in *CountWaitingRequest, opts ...grpc.CallOption) (*CountWaitingResponse, error)
+	// SourceBacklog returns how many records a source has yet to read. The shard is that of the source's intake.
+	SourceBacklog(ctx context.Context, in *SourceBacklogRequest, opts ...grpc.CallOption) (*SourceBacklogResponse, error)
 }
 
 type nodeServiceClient struct {
@@ -183,6 +198,56 @@ func (c *nodeServiceClient) Search(ctx context.Context, in *SearchRequest, opts 
 	return out, nil
 }
 
+func (c *nodeServiceClient) Redeliver(ctx context.Context, in *RedeliverRequest, opts ...grpc.CallOption) (*RedeliverResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RedeliverResponse)
+	err := c.cc.Invoke(ctx, NodeService_Redeliver_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeServiceClient) RaiseFormat(ctx context.Context, in *RaiseFormatRequest, opts ...grpc.CallOption) (*RaiseFormatResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RaiseFormatResponse)
+	err := c.cc.Invoke(ctx, NodeService_RaiseFormat_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeServiceClient) ShardSagas(ctx context.Context, in *ShardSagasRequest, opts ...grpc.CallOption) (*ListSagasResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListSagasResponse)
+	err := c.cc.Invoke(ctx, NodeService_ShardSagas_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeServiceClient) CountWaiting(ctx context.Context, in *CountWaitingRequest, opts ...grpc.CallOption) (*CountWaitingResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CountWaitingResponse)
+	err := c.cc.Invoke(ctx, NodeService_CountWaiting_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeServiceClient) SourceBacklog(ctx context.Context, in *SourceBacklogRequest, opts ...grpc.CallOption) (*SourceBacklogResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SourceBacklogResponse)
+	err := c.cc.Invoke(ctx, NodeService_SourceBacklog_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // NodeServiceServer is the server API for NodeService service.
 // All implementations must embed UnimplementedNodeServiceServer
 // for forward compatibility.
@@ -213,6 +278,16 @@ type NodeServiceServer interface {
 	Guarantee(context.Context, *GuaranteeRequest) (*GuaranteeResponse, error)
 	// Search asks a replica for its part of a list, a history or a stream of changes.
 	Search(context.Context, *SearchRequest) (*SearchResponse, error)
+	// Redeliver wakes the lane of an event, or replays it if it is parked because that event's outcome is unknown.
+	Redeliver(context.Context, *RedeliverRequest) (*RedeliverResponse, error)
+	// RaiseFormat writes a log entry without any other effect, by which an idle shard reaches the active format.
+	RaiseFormat(context.Context, *RaiseFormatRequest) (*RaiseFormatResponse, error)
+	// ShardSagas returns one page of a shard's sagas.
+	ShardSagas(context.Context, *ShardSagasRequest) (*ListSagasResponse, error)
+	// CountWaiting counts a shard's timers and waiting events by the handler that they need.
+	CountWaiting(context.Context, *CountWaitingRequest) (*CountWaitingResponse, error)
+	// SourceBacklog returns how many records a source has yet to read. The shard is that of the source's intake.
+	SourceBacklog(context.Context, *SourceBacklogRequest) (*SourceBacklogResponse, error)
 	mustEmbedUnimplementedNodeServiceServer()
 }
 
@@ -252,6 +327,21 @@ func (UnimplementedNodeServiceServer) Guarantee(context.Context, *GuaranteeReque
 }
 func (UnimplementedNodeServiceServer) Search(context.Context, *SearchRequest) (*SearchResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Search not implemented")
+}
+func (UnimplementedNodeServiceServer) Redeliver(context.Context, *RedeliverRequest) (*RedeliverResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Redeliver not implemented")
+}
+func (UnimplementedNodeServiceServer) RaiseFormat(context.Context, *RaiseFormatRequest) (*RaiseFormatResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RaiseFormat not implemented")
+}
+func (UnimplementedNodeServiceServer) ShardSagas(context.Context, *ShardSagasRequest) (*ListSagasResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ShardSagas not implemented")
+}
+func (UnimplementedNodeServiceServer) CountWaiting(context.Context, *CountWaitingRequest) (*CountWaitingResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CountWaiting not implemented")
+}
+func (UnimplementedNodeServiceServer) SourceBacklog(context.Context, *SourceBacklogRequest) (*SourceBacklogResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SourceBacklog not implemented")
 }
 func (UnimplementedNodeServiceServer) mustEmbedUnimplementedNodeServiceServer() {}
 func (UnimplementedNodeServiceServer) testEmbeddedByValue()                     {}
@@ -447,6 +537,96 @@ func _NodeService_Search_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _NodeService_Redeliver_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RedeliverRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).Redeliver(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_Redeliver_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).Redeliver(ctx, req.(*RedeliverRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _NodeService_RaiseFormat_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RaiseFormatRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).RaiseFormat(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_RaiseFormat_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).RaiseFormat(ctx, req.(*RaiseFormatRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _NodeService_ShardSagas_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ShardSagasRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).ShardSagas(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_ShardSagas_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).ShardSagas(ctx, req.(*ShardSagasRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _NodeService_CountWaiting_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CountWaitingRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).CountWaiting(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_CountWaiting_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).CountWaiting(ctx, req.(*CountWaitingRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _NodeService_SourceBacklog_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SourceBacklogRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).SourceBacklog(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_SourceBacklog_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).SourceBacklog(ctx, req.(*SourceBacklogRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // NodeService_ServiceDesc is the grpc.ServiceDesc for NodeService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -489,6 +669,26 @@ var NodeService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Search",
 			Handler:    _NodeService_Search_Handler,
+		},
+		{
+			MethodName: "Redeliver",
+			Handler:    _NodeService_Redeliver_Handler,
+		},
+		{
+			MethodName: "RaiseFormat",
+			Handler:    _NodeService_RaiseFormat_Handler,
+		},
+		{
+			MethodName: "ShardSagas",
+			Handler:    _NodeService_ShardSagas_Handler,
+		},
+		{
+			MethodName: "CountWaiting",
+			Handler:    _NodeService_CountWaiting_Handler,
+		},
+		{
+			MethodName: "SourceBacklog",
+			Handler:    _NodeService_SourceBacklog_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{
