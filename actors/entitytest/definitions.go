@@ -112,7 +112,8 @@ func (o *external) declines(sink string, status int) bool {
 }
 
 // DefineSources loads the JSON text of a definition file, and fails the test if a node would refuse it. Only
-// webhook sources run in a [World], and they need no secret files.
+// webhook sources run in a [World], and they need no secret files. Of other sources, everything is checked but the
+// settings under "kafka" and "postgres".
 func (w *World) DefineSources(file string) {
 	w.t.Helper()
 	texts, err := definitions.Parse([]byte(file))
@@ -156,7 +157,8 @@ func (w *World) sources() *source.Sources {
 	limits := actors.DefaultLimits()
 	return source.New(source.Config{
 		Registry: w.node.Load().registry, Service: w.network.entities, Forwarder: w.network, Secrets: anySecret,
-		Meta: func() *nodev1.MetaState { return w.external.sources }, Leads: func(entity.Ref) bool { return true },
+		Readers: idleReaders(),
+		Meta:    func() *nodev1.MetaState { return w.external.sources }, Leads: func(entity.Ref) bool { return true },
 		Window: func(_ *nodev1.Contract, def *entity.Definition) time.Duration {
 			return cmp.Or(def.Window(), defaultWindow)
 		},
@@ -164,6 +166,16 @@ func (w *World) sources() *source.Sources {
 		Logger: slog.New(logHandler{runLog: w.runLog}),
 	})
 }
+
+// idleReader stands in for a topic or a table. A [World] only describes such a source, and never reads it.
+type idleReader struct{ connectors.Seeker }
+
+func idleReaders() source.Readers {
+	open := func([]byte, connectors.Secrets) (connectors.Reader, error) { return idleReader{}, nil }
+	return source.Readers{Kafka: open, Postgres: open, PostgresByTxid: open}
+}
+
+func (idleReader) Describe() (target string, secrets []string) { return "", nil }
 
 const defaultWindow = 24 * time.Hour
 

@@ -9,7 +9,6 @@ import (
 	"writ/actors"
 	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/actors/source"
 	"writ/connectors"
 	"writ/internal/base/util/fakeleader"
 	"writ/internal/kinds/journal"
@@ -35,7 +34,7 @@ type node struct {
 }
 
 func (w *World) start() error {
-	registry, err := source.NewRegistry(w.kinds()...)
+	registry, err := idleReaders().NewRegistry(w.kinds()...)
 	if err != nil {
 		return fmt.Errorf("a node would not start: %w", err)
 	}

@@ -13,7 +13,6 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/actors/source"
 	"writ/internal/base/util/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -231,7 +230,7 @@ func (w *World) Outage(d time.Duration) {
 // the states, timers and pending events that the old ones left.
 func (w *World) Deploy(kinds func() []entity.Definer) {
 	w.t.Helper()
-	registry, err := source.NewRegistry(kinds()...)
+	registry, err := idleReaders().NewRegistry(kinds()...)
 	w.must(err)
 	w.do(func() error {
 		w.runLog.note("DEPLOY")

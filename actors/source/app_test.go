@@ -3,9 +3,9 @@ package source_test
 import (
 	"testing"
 
-	"writ/actors/source"
 	"writ/internal/kinds/apps"
 	"writ/internal/kinds/apps/manifest"
+	"writ/internal/services/readers"
 )
 
 func TestAnAppRoutesToACommandThatTheBinaryLacks(t *testing.T) {
@@ -16,7 +16,7 @@ func TestAnAppRoutesToACommandThatTheBinaryLacks(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := (apps.Builder{NewRegistry: source.NewRegistry}).Build(&apps.Version{App: app, Definitions: app.Kinds(nil)}); err != nil {
+	if _, err := (apps.Builder{NewRegistry: readers.All().NewRegistry}).Build(&apps.Version{App: app, Definitions: app.Kinds(nil)}); err != nil {
 		t.Error(err)
 	}
 }

@@ -21,23 +21,23 @@ func (s *Sources) Declarations() definitions.Declarations { return s.cfg.Registr
 
 // checkDeclarations validates the settings and routes that kinds declare for sources in code. It does not
 // report missing settings, because the operator's definition may supply them.
-func checkDeclarations(registry *entity.Registry) error {
+func (r Readers) checkDeclarations(registry *entity.Registry) error {
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(registry.Sources())) {
-		if err := checkDeclaration(registry, registry.Sources()[name]); err != nil {
+		if err := r.checkDeclaration(registry, registry.Sources()[name]); err != nil {
 			errs = append(errs, fmt.Errorf("source %q: %w", name, err))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-func checkDeclaration(registry *entity.Registry, text string) error {
+func (r Readers) checkDeclaration(registry *entity.Registry, text string) error {
 	var given settings
 	if err := connectors.Decode([]byte(text), &given); err != nil {
 		return err
 	}
 	if d := new(definition); len(given.Webhook)+len(given.Kafka)+len(given.Postgres) > 0 {
-		if err, wrong := errors.AsType[*connectors.SettingError](d.open(given, definitions.Secrets(""))); wrong {
+		if err, wrong := errors.AsType[*connectors.SettingError](d.open(given, r, definitions.Secrets(""))); wrong {
 			return fmt.Errorf("%q: %w", d.system, err)
 		}
 	}

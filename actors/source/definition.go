@@ -15,8 +15,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/connectors"
-	"writ/connectors/kafka"
-	"writ/connectors/postgres"
 	"writ/connectors/webhook"
 	"writ/internal/api/auth"
 	"writ/internal/base/format"
@@ -83,7 +81,7 @@ func (s *Sources) parse(state *nodev1.MetaState, name, text string) (*definition
 	case given.Webhook != nil && given.KeyWindow != 0:
 		return d, errors.New(`"key_window" is for topics and tables: the keys of webhooks last for their kind's window (see "writ contract show")`)
 	}
-	if err := d.open(given, s.cfg.Secrets); err != nil {
+	if err := d.open(given, s.cfg.Readers, s.cfg.Secrets); err != nil {
 		return d, fmt.Errorf("%q: %w", d.system, err)
 	}
 	if err := d.checkLocations(d.typeAt); err != nil {
@@ -109,7 +107,7 @@ func (s *Sources) retention(given settings) *sourcev1.Retention {
 	}
 }
 
-func (d *definition) open(given settings, secrets connectors.Secrets) (err error) {
+func (d *definition) open(given settings, readers Readers, secrets connectors.Secrets) (err error) {
 	var reader connectors.Reader
 	switch {
 	case given.Webhook != nil:
@@ -119,13 +117,13 @@ func (d *definition) open(given settings, secrets connectors.Secrets) (err error
 		}
 	case given.Kafka != nil:
 		d.system = "kafka"
-		reader, err = kafka.OpenReader(given.Kafka, secrets)
+		reader, err = readers.Kafka(given.Kafka, secrets)
 	case d.legacy:
 		d.system = "postgres"
-		reader, err = postgres.OpenTxidReader(given.Postgres, secrets)
+		reader, err = readers.PostgresByTxid(given.Postgres, secrets)
 	default:
 		d.system = "postgres"
-		reader, err = postgres.OpenReader(given.Postgres, secrets)
+		reader, err = readers.Postgres(given.Postgres, secrets)
 	}
 	d.reader, _ = reader.(connectors.Seeker)
 	return err

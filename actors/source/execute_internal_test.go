@@ -64,7 +64,7 @@ func TestPrivateCommandIsForItsSource(t *testing.T) {
 		caller = c.Caller()
 		return s, nil
 	}, entity.Private("in"))
-	registry, err := NewRegistry(k)
+	registry, err := realReaders.NewRegistry(k)
 	if err != nil {
 		t.Fatal(err)
 	}

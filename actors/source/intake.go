@@ -20,8 +20,8 @@ import (
 const intakeKind = "writ.intake"
 
 // NewRegistry calls [entity.NewRegistry], and adds the kinds that sources and batch jobs need. It also makes every kind
-// handle the event that carries a source's command.
-func NewRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
+// handle the event that carries a source's command. The readers check the sources that kinds declare.
+func (r Readers) NewRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
 	// Give the internal kinds a long idempotency window, one year. The shortest window of any kind limits how
 	// much clock skew the cluster tolerates, and these kinds should not lower that limit.
 	options := []entity.KindOption{entity.Internal(), entity.Window(365 * 24 * time.Hour)}
@@ -42,7 +42,7 @@ func NewRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
 	}
 	registry.Carry(&sourcev1.Command{}, execute)
 	registry.SetReport(concluded)
-	return registry, checkDeclarations(registry)
+	return registry, r.checkDeclarations(registry)
 }
 
 // intake combines the state of a source's intake entity with the handler's context, for the duration of one

@@ -26,7 +26,7 @@ import (
 
 // Config holds the dependencies of [Sources]. All fields must be set.
 type Config struct {
-	// Registry must come from [NewRegistry].
+	// Registry must come from [Readers.NewRegistry].
 	Registry *entity.Registry
 	// Service executes the commands of webhooks, and Forwarder routes the calls to intakes.
 	Service   *gateway.EntityService
@@ -36,12 +36,24 @@ type Config struct {
 	// Leads tells whether this node leads an entity's shard. It may be wrong for a while.
 	Leads   func(entity.Ref) bool
 	Window  func(*nodev1.Contract, *entity.Definition) time.Duration
+	Readers Readers
 	Secrets connectors.Secrets
 	Limits  Limits
 	Logger  *slog.Logger
 	// Clock is the node's trusted time. The default is time.Now.
 	Clock func() time.Time
 }
+
+// Readers open the topics and tables that sources read. They are passed in, so that the test kit, which runs only
+// webhooks, does not compile the drivers of Kafka and PostgreSQL into every user's tests.
+type Readers struct {
+	Kafka, Postgres OpenReader
+	// PostgresByTxid serves definitions whose "version" is 1.
+	PostgresByTxid OpenReader
+}
+
+// OpenReader checks the settings of a topic or a table, and returns its reader. It does no I/O.
+type OpenReader func(settings []byte, secrets connectors.Secrets) (connectors.Reader, error)
 
 // Limits holds the runtime's limits on one command and its effects. A source sends each batch of records to
 // its intake as one command, so a batch must stay within these limits.

@@ -11,11 +11,15 @@ import (
 	"writ/actors/account"
 	"writ/actors/entity"
 	"writ/connectors"
+	"writ/connectors/kafka"
+	"writ/connectors/postgres"
 	"writ/internal/base/format"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 )
+
+var realReaders = Readers{Kafka: kafka.OpenReader, Postgres: postgres.OpenReader, PostgresByTxid: postgres.OpenTxidReader}
 
 var smallLimits = Limits{Message: 800, ID: 80, Rows: 10}
 
@@ -27,11 +31,12 @@ const (
 
 func newSources(tb testing.TB, state *nodev1.MetaState) *Sources {
 	tb.Helper()
-	registry, err := NewRegistry(account.Kinds()...)
+	registry, err := realReaders.NewRegistry(account.Kinds()...)
 	if err != nil {
 		tb.Fatal(err)
 	}
 	return New(Config{
+		Readers:  realReaders,
 		Registry: registry, Limits: smallLimits, Meta: func() *nodev1.MetaState { return state },
 		Window: func(*nodev1.Contract, *entity.Definition) time.Duration { return 24 * time.Hour },
 	})

@@ -9,11 +9,11 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/actors/sink"
-	"writ/actors/source"
 	"writ/internal/base/util/plural"
 	"writ/internal/kinds/apps"
 	"writ/internal/kinds/schema"
 	"writ/internal/node/workersink"
+	"writ/internal/services/readers"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/deploycheck"
 	nodev1 "writ/proto/writ/node/v1"
@@ -31,7 +31,7 @@ type checkCommand struct {
 // Run implements the subcommand.
 func (c *checkCommand) Run(ctx context.Context, kinds definers, std streams, cluster *adminclient.Cluster) error {
 	kinds = c.hosted(kinds)
-	registry, err := source.NewRegistry(kinds...)
+	registry, err := readers.All().NewRegistry(kinds...)
 	if err == nil {
 		err = sink.CheckDeclarations(registry, workersink.Node{}.Connectors())
 	}
@@ -89,7 +89,7 @@ func (c *checkCommand) compare(ctx context.Context, cluster *adminclient.Cluster
 	for name, info := range infos {
 		stored[name] = info.GetApp()
 	}
-	registry, err := apps.Builder{Compiled: kinds, NewRegistry: source.NewRegistry}.BuildCurrent(stored)
+	registry, err := apps.Builder{Compiled: kinds, NewRegistry: readers.All().NewRegistry}.BuildCurrent(stored)
 	if err != nil {
 		return nil, fmt.Errorf("a node could not serve the deployed apps: %w", err)
 	}

@@ -10,12 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"writ/actors/source"
 	"writ/internal/api/auth"
 	"writ/internal/base/util/pause"
 	"writ/internal/kinds/apps"
 	"writ/internal/kinds/apps/manifest"
 	"writ/internal/kinds/schema"
+	"writ/internal/services/readers"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/deploycheck"
 	"writ/internal/tools/exitcode"
@@ -159,7 +159,7 @@ func deployVersion(ctx context.Context, cluster *adminclient.Cluster, std stream
 // checkApp judges the next version of an app, which may not be deployed yet, against the cluster's history and
 // its other apps. It also returns the version as the cluster can store it.
 func checkApp(ctx context.Context, cluster *adminclient.Cluster, deployed *nodev1.App, next *apps.Version, o deployOptions) (*schema.Report, *nodev1.AppVersion, error) {
-	registry, err := apps.Builder{NewRegistry: source.NewRegistry}.Build(next)
+	registry, err := apps.Builder{NewRegistry: readers.All().NewRegistry}.Build(next)
 	if err != nil {
 		return nil, nil, err
 	}

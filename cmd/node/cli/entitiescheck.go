@@ -6,10 +6,10 @@ import (
 	"strconv"
 
 	"writ/actors/entity"
-	"writ/actors/source"
 	"writ/internal/kinds/apps"
 	"writ/internal/kinds/apps/manifest"
 	"writ/internal/kinds/schema"
+	"writ/internal/services/readers"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/deploycheck"
 	nodev1 "writ/proto/writ/node/v1"
@@ -69,7 +69,7 @@ func (c *entitiesCheckCommand) version(ctx context.Context, std streams, cluster
 	}
 	res, err := appsAdmin(cluster).GetSchemaHistory(ctx, &nodev1.GetSchemaHistoryRequest{Current: true})
 	history := schema.Load(res.GetHistory())
-	if registry, err := source.NewRegistry(kinds.reading(history)...); err == nil && registry.Kind(c.Kind) != nil {
+	if registry, err := readers.All().NewRegistry(kinds.reading(history)...); err == nil && registry.Kind(c.Kind) != nil {
 		return schema.Version(registry, schema.Compiled)
 	}
 	_, program := history.Kind(c.Kind)

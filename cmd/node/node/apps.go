@@ -3,16 +3,16 @@ package node
 import (
 	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/actors/source"
 	"writ/internal/base/entityext"
 	"writ/internal/kinds/apps"
 	"writ/internal/node/workersink"
+	"writ/internal/services/readers"
 )
 
 // newRegistry builds a registry from kinds. It validates the kinds, and the sinks and sources that they
 // declare.
 func (c Config) newRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
-	registry, err := source.NewRegistry(kinds...)
+	registry, err := readers.All().NewRegistry(kinds...)
 	if err != nil {
 		return nil, err
 	}

@@ -23,6 +23,7 @@ import (
 	"writ/internal/services/auditlog"
 	"writ/internal/services/guarantee"
 	"writ/internal/services/query"
+	"writ/internal/services/readers"
 	"writ/internal/services/verify"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
@@ -67,10 +68,11 @@ func (n *Node) openSources() {
 	limits := n.cfg.Limits.Entities
 	n.sources = source.New(source.Config{
 		Registry: n.local.Registry, Service: n.entities, Forwarder: n.router, Window: guarantee.WindowOf, Secrets: n.secrets, Logger: n.log,
-		Limits: source.Limits{Message: min(limits.Command, limits.Event), ID: limits.Name, Rows: limits.Rows, Entries: limits.Entries},
-		Meta:   n.servingMeta,
-		Leads:  n.local.Leads,
-		Clock:  n.local.Clocks.ClusterTime,
+		Limits:  source.Limits{Message: min(limits.Command, limits.Event), ID: limits.Name, Rows: limits.Rows, Entries: limits.Entries},
+		Readers: readers.All(),
+		Meta:    n.servingMeta,
+		Leads:   n.local.Leads,
+		Clock:   n.local.Clocks.ClusterTime,
 	})
 	n.metrics.Registry.MustRegister(n.sources.Collector())
 }

@@ -17,6 +17,7 @@ import (
 	"writ/internal/kinds/definitions"
 	"writ/internal/kinds/schema"
 	"writ/internal/services/guarantee"
+	"writ/internal/services/readers"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -35,7 +36,7 @@ func (c Cluster) definitions(program string, next *entity.Registry) []schema.Cha
 	state, noSecrets := func() *nodev1.MetaState { return c.State }, definitions.Secrets("")
 	sinks := sink.NewSet(sink.Config{Registry: next, Connectors: c.Connectors, Secrets: noSecrets, State: state, Clock: time.Now})
 	defer sinks.Close()
-	sources := source.New(source.Config{Registry: next, Secrets: noSecrets, Meta: state, Window: guarantee.WindowOf})
+	sources := source.New(source.Config{Registry: next, Readers: readers.All(), Secrets: noSecrets, Meta: state, Window: guarantee.WindowOf})
 	check := &definitionCheck{Cluster: c, program: program, next: next, sources: sources}
 	check.compareAll(nodev1.Definition_SINK, sinks, sinks.Declarations())
 	check.compareAll(nodev1.Definition_SOURCE, sources, sources.Declarations())

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
@@ -19,7 +20,6 @@ import (
 	"writ/internal/base/format"
 	"writ/internal/base/lineage"
 	"writ/internal/base/task"
-	"writ/internal/services/guarantee"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -53,6 +53,8 @@ type Config struct {
 	// Meta returns the meta state, or nil until the node has caught up with the meta group.
 	Meta   func() *nodev1.MetaState
 	Format func() uint32
+	// Window returns how long a kind's idempotency keys are remembered.
+	Window func(*nodev1.Contract, *entity.Definition) time.Duration
 	// DiskCapped reports whether this node is at its disk cap.
 	DiskCapped func() bool
 	Tasks      *task.Runner
@@ -110,7 +112,7 @@ func (s *Service) Start(ctx context.Context, caller auth.Identity, req *nodev1.S
 	}
 	stored = &nodev1.StoredJob{Job: &nodev1.Job{Spec: spec, Rate: req.GetRate(), StartedBy: caller.Name, Total: total}, Epoch: lineage.Of(meta).Epoch}
 	if active >= format.JobRetries {
-		stored.ListsFailures, stored.Window = true, int64(guarantee.WindowOf(meta.GetContract(), def))
+		stored.ListsFailures, stored.Window = true, int64(s.cfg.Window(meta.GetContract(), def))
 		stored.GeneratedName = req.GetGeneratedName()
 	}
 	return s.submitAndWake(ctx, stored)

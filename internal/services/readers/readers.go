@@ -1,0 +1,13 @@
+// Package readers lists the readers of sources that come with Writ.
+package readers
+
+import (
+	"writ/actors/source"
+	"writ/connectors/kafka"
+	"writ/connectors/postgres"
+)
+
+// All returns the readers of Kafka topics and PostgreSQL tables.
+func All() source.Readers {
+	return source.Readers{Kafka: kafka.OpenReader, Postgres: postgres.OpenReader, PostgresByTxid: postgres.OpenTxidReader}
+}
