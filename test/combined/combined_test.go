@@ -43,7 +43,7 @@ const (
 	historyMark = "HISTORY "
 
 	// maxCPU and maxMemory end a run that spins. A limit on real time would depend on the machine's load.
-	// A healthy seed can need 90 s on a slow CPU, and a run that is ended would count as catching a mutant.
+	// A healthy seed can need 90 s on a slow CPU.
 	maxCPU    = 5 * time.Minute
 	maxMemory = 4 << 30
 
@@ -176,6 +176,8 @@ type result struct {
 	plan       plan
 	output     string
 	violations []string
+	// named counts the violations that a check has reported. They come before that of a crash or a limit.
+	named int
 }
 
 // shorten removes steps from a failed plan for as long as the same invariant is violated.
@@ -219,7 +221,8 @@ func execute(t *testing.T, p plan, env ...string) result {
 	err = child.Wait()
 	ended()
 	_, _ = fmt.Fprintf(&output, "CPU %v\n", (child.ProcessState.UserTime() + child.ProcessState.SystemTime()).Round(time.Millisecond))
-	res := result{p, output.String(), linesWith(violationMark, output.String())}
+	res := result{plan: p, output: output.String(), violations: linesWith(violationMark, output.String())}
+	res.named = len(res.violations)
 	if err != nil {
 		res.violations = append(res.violations, fmt.Sprintf("the process neither panics nor hangs: %v", err))
 	}

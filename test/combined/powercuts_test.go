@@ -100,7 +100,8 @@ var redundantSyncs = map[string]string{
 	"replica.Host.prepareDir>MkdirAll":             "writing the node's identity syncs the data directory again",
 }
 
-// TestMissingSyncsAreNoticed disables one sync of the product at a time, and requires that TestPowerCuts then fails.
+// TestMissingSyncsAreNoticed disables one sync of the product at a time, and requires that TestPowerCuts then
+// names a violation.
 func TestMissingSyncsAreNoticed(t *testing.T) {
 	if needOverlay(t); os.Getenv("WRIT_LONG") == "" {
 		t.Skip("SKIP: runs with WRIT_LONG=1 only")
@@ -124,9 +125,13 @@ func TestMissingSyncsAreNoticed(t *testing.T) {
 				return
 			}
 			for _, op := range users[site] {
-				if found := op.execute(t, site).violations; len(found) > 0 {
-					t.Logf("the %s needs it: %.300s", op.name, found[0])
+				res := op.execute(t, site)
+				if res.named > 0 {
+					t.Logf("the %s needs it: %.300s", op.name, res.violations[0])
 					return
+				}
+				if len(res.violations) > 0 {
+					t.Logf("the %s has ended without naming a violation, which proves nothing: %s", op.name, res.violations[0])
 				}
 			}
 			t.Error("no power cut fails without this sync: strengthen the checks, or add it to redundantSyncs")

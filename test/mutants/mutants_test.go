@@ -151,6 +151,10 @@ func TestSimulationCatchesMutants(t *testing.T) {
 	}
 }
 
+// namedViolation matches the line in which a check of the combined test reports a broken promise. A run that has
+// crashed or reached a limit has none.
+var namedViolation = regexp.MustCompile(`(?m)^\s*VIOLATION .*`)
+
 // The combined test has no case for any particular bug, but its generated plans find many. Each seed takes
 // seconds, so this needs WRIT_LONG=1 too.
 func TestCombinedTestCatchesMutants(t *testing.T) {
@@ -179,13 +183,18 @@ func TestCombinedTestCatchesMutants(t *testing.T) {
 				if err == nil {
 					continue
 				}
+				violation := namedViolation.FindString(found)
+				if violation == "" {
+					t.Logf("seed %d has ended without naming a violation, which proves nothing: %v", seed, err)
+					continue
+				}
 				if output, err := combined("", seed); err != nil {
 					t.Fatalf("the seed must pass without a mutant: %v\n%s", err, output)
 				}
-				t.Logf("%.400s", regexp.MustCompile(`seed \d+:\s+.*`).FindString(found))
+				t.Logf("seed %d: %.400s", seed, strings.TrimSpace(violation))
 				return
 			}
-			t.Errorf("%d seeds pass with the mutant", m.CombinedSeeds)
+			t.Errorf("none of %d seeds names a violation with the mutant", m.CombinedSeeds)
 		})
 	}
 }
