@@ -262,10 +262,11 @@ store-races := ReadersBeside|FlushEndsShared|ApplyGoesOn|DiskHoldsUp|ApplyNeverW
 nightly-races := (UnderLateCopies|LanesToASink|TimersKeepTheirOrder)/seed[1-7]|BacklogPassesFailingLanes|BacklogWaitsOnDisk|SteadyTimersCatchUp|SagaCanPollForLong|EndlessSagaIsParked|SagaLogsBytesInProportion
 
 # Never the long forms, not at night either: they measure, and would measure the detector.
+# The tag keeps Pebble from compiling its compression in C, which the release does not contain.
 .PHONY: race
 race: ## The concurrent packages under the race detector
-	WRIT_LONG= CGO_ENABLED=1 go test -race $(call cached-link,race) $(if $(WRIT_LONG),,-short -skip '$(nightly-races)') -shuffle=on -vet=off -count=1 -parallel=8 -timeout=20m $(RACE)
-	WRIT_LONG= CGO_ENABLED=1 go test -race $(call cached-link,race) -short -vet=off -count=1 -parallel=8 -timeout=20m -run '$(store-races)' ./persistence ./persistence/replica
+	WRIT_LONG= CGO_ENABLED=1 go test -race -tags pebblegozstd $(call cached-link,race) $(if $(WRIT_LONG),,-short -skip '$(nightly-races)') -shuffle=on -vet=off -count=1 -parallel=8 -timeout=20m $(RACE)
+	WRIT_LONG= CGO_ENABLED=1 go test -race -tags pebblegozstd $(call cached-link,race) -short -vet=off -count=1 -parallel=8 -timeout=20m -run '$(store-races)' ./persistence ./persistence/replica
 
 .PHONY: cover
 cover: ## Test coverage by function, in coverage.out
