@@ -38,6 +38,7 @@ import (
 	"writ/internal/services/crashloop"
 	"writ/internal/services/jobs"
 	"writ/internal/services/query"
+	"writ/internal/services/tenantguard"
 	"writ/internal/services/verify"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding/cluster"
@@ -68,15 +69,16 @@ type Node struct {
 	web       web
 	workers   *remote.Pool
 
-	keys     *keys.Set
-	keyWatch *keys.Watch
-	auditLog *auditlog.Log
-	auditor  *verify.Auditor
-	crashLog *crashloop.Journal
-	sinks    *sink.Set
-	sources  *source.Sources
-	secrets  connectors.Secrets
-	apps     *apps.Set
+	keys        *keys.Set
+	keyWatch    *keys.Watch
+	tenantGuard *tenantguard.Guard
+	auditLog    *auditlog.Log
+	auditor     *verify.Auditor
+	crashLog    *crashloop.Journal
+	sinks       *sink.Set
+	sources     *source.Sources
+	secrets     connectors.Secrets
+	apps        *apps.Set
 	// metaChanged wakes resumeLanes.
 	metaChanged chan struct{}
 
@@ -152,6 +154,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.wg.Go(func() { n.catalog.RunJournals(ctx) })
 	n.wg.Go(func() { n.auditor.Run(ctx, cfg.AuditInterval) })
 	n.wg.Go(func() { n.keyWatch.Run(ctx) })
+	n.wg.Go(func() { n.tenantGuard.Run(ctx) })
 	n.wg.Go(func() { n.local.Clocks.Keep(ctx, n.clockFile()) })
 	n.wg.Go(func() { n.auditLog.Run(ctx) })
 	n.wg.Go(func() { n.local.Disk.Run(ctx) })
@@ -283,9 +286,10 @@ func (n *Node) openGateway() (err error) {
 	}); err != nil {
 		return err
 	}
+	n.openTenantGuard()
 	n.entities, err = gateway.NewEntityService(gateway.EntityConfig{
 		Registry: n.local.Registry, Forwarder: n.router, Credentials: n.keys.Credentials, Limits: limits, Names: n.cfg.Limits.names(), Tracer: n.tracing.Tracer(),
-		Audit: n.auditLog, CheckKind: n.local.Schemas.Check, Logger: n.log,
+		Audit: n.auditLog, CheckKind: n.local.Schemas.Check, CheckTenant: n.tenantGuard.Check, Logger: n.log,
 	})
 	if err != nil {
 		return err

@@ -24,9 +24,11 @@ import (
 	"writ/internal/services/guarantee"
 	"writ/internal/services/query"
 	"writ/internal/services/readers"
+	"writ/internal/services/tenantguard"
 	"writ/internal/services/verify"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
 )
 
 func (n *Node) openCatalog() {
@@ -88,7 +90,7 @@ func (n *Node) openAdmin() {
 	n.admin.Register(n.server.Registrar(), adminserver.Deps{
 		Version: Version, Open: n.cfg.Tokens == "", Guarantee: n.watcher.View,
 		Connectors: n.cfg.connectors(workersink.Node{}), Apps: n.apps, Workers: n.workers, CountStored: n.catalog.CountStored,
-		Pool: n.pool, Peers: n.peers, Keys: n.keys, KeyWatch: n.keyWatch, AuditLog: n.auditLog,
+		Pool: n.pool, Peers: n.peers, Keys: n.keys, KeyWatch: n.keyWatch, TenantGuard: n.tenantGuard, AuditLog: n.auditLog,
 		Journal: n.crashLog, Auditor: n.auditor, Sinks: n.sinks, Sources: n.sources, Secrets: n.secrets, Samples: n.metrics.History().Samples,
 		Application: n.metrics.History().Application, Failures: n.failures,
 	})
@@ -128,6 +130,24 @@ func (n *Node) openTenants(web *gate.Connections) {
 	nodev1.RegisterTenantServiceServer(n.server.Registrar(), tenants)
 	n.metrics.Registry.MustRegister(telemetry.GateQueues(n.server.Queues), telemetry.Callers{
 		Service: n.entities, Tenants: tenants, Connections: map[string]*gate.Connections{"grpc": n.server.Connections(), "http": web},
+	})
+}
+
+// openTenantGuard prepares the guard. The catalog and the watch of the keys are opened later, before the first call.
+func (n *Node) openTenantGuard() {
+	n.tenantGuard = tenantguard.New(tenantguard.Config{
+		Credentials: n.keys.Credentials, Registry: n.local.Registry, KeysOf: n.admin.KeysCluster().KeysOf, Logger: n.log,
+		Peers: func() (names []string) {
+			for _, peer := range n.local.LivePeers() {
+				names = append(names, peer.Name)
+			}
+			return names
+		},
+		CaughtUp:    func() bool { return n.local.CurrentMeta() != nil },
+		SawOpenNode: func() bool { return n.keyWatch.SawNodeWithoutTokens() },
+		List: func(ctx context.Context, tenant string, req *writv1.ListRequest) (*writv1.ListResponse, error) {
+			return n.catalog.List(ctx, tenant, req)
+		},
 	})
 }
 

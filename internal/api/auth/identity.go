@@ -39,6 +39,7 @@ type Identity struct {
 	Tenants []string `json:"tenants"`
 
 	own     string      // the token's tenant
+	named   bool        // the caller has named the tenant of the call
 	admin   bool        // the token's entry says "admin"
 	expires time.Time   // zero: never
 	table   *tokenTable // where the entry was found; nil without a token table
@@ -162,6 +163,7 @@ func (id Identity) InTenant(tenant string) (Identity, error) {
 		return Identity{}, entity.Errorf(entity.Invalid, "the tenant %q cannot be named: name one tenant, without control characters", tenant)
 	}
 	id.Tenant = tenant
+	id.named = true
 	if !id.actsForTenant() && !id.May(View) {
 		return Identity{}, id.errTenant()
 	}
@@ -285,3 +287,6 @@ func (id Identity) Caller() entity.Caller { return entity.Caller{Client: id.Name
 // OwnTenant returns the tenant that the token belongs to. It differs from the field Tenant if the caller has
 // asked to act for another tenant.
 func (id Identity) OwnTenant() string { return id.own }
+
+// TenantIsImplied reports whether the call's tenant comes only from the token, because the caller has named none.
+func (id Identity) TenantIsImplied() bool { return !id.named && id.Tenant == id.own }

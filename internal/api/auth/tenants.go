@@ -106,3 +106,17 @@ func (c *Credentials) TenantLimits(tenant string) TenantLimits {
 	}
 	return table.limits[allTenants]
 }
+
+// HasWriter reports whether a valid token that may write belongs to a tenant. Without a token table, anybody may.
+func (c *Credentials) HasWriter(tenant string) bool {
+	table := c.table.Load()
+	if table == nil {
+		return true
+	}
+	for _, id := range table.byHash {
+		if id.own == tenant && id.May(Write) && !c.expired(id) {
+			return true
+		}
+	}
+	return false
+}

@@ -23,6 +23,8 @@ type Call struct {
 	Entity *writv1.EntityRef
 	// Command is the name or the type URL of the command, if there is one.
 	Command string
+	// AllTenants is set if the call covers every tenant that the caller may read.
+	AllTenants bool
 }
 
 // allow authenticates and authorizes a call.
@@ -35,7 +37,7 @@ func (s *EntityService) allow(ctx context.Context, call Call) (auth.Identity, er
 }
 
 // Authorize returns DENIED if the caller may not make the call, and NOT_EXECUTED if this node does not serve
-// the kind. If the caller is an operator, Authorize records every command in the audit log, and also every
+// the kind or the tenant. If the caller is an operator, Authorize records every command in the audit log, and also every
 // read outside the operator's own tenant.
 func (s *EntityService) Authorize(ctx context.Context, id auth.Identity, call Call) error {
 	if err := s.permit(id, call.Permission, call.Entity.GetKind()); err != nil {
@@ -43,6 +45,11 @@ func (s *EntityService) Authorize(ctx context.Context, id auth.Identity, call Ca
 	}
 	if s.checkKind != nil {
 		if err := s.checkKind(call.Entity.GetKind()); err != nil {
+			return err
+		}
+	}
+	if s.checkTenant != nil && id.TenantIsImplied() && !call.AllTenants {
+		if err := s.checkTenant(ctx, id.Tenant, call.Permission); err != nil {
 			return err
 		}
 	}

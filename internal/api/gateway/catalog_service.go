@@ -113,7 +113,10 @@ func find[Req proto.Message, Res any](ctx context.Context, s *CatalogService, me
 // check authorizes a call and validates the names in it.
 func (s *CatalogService) check(ctx context.Context, method string, req proto.Message, of subject) (auth.Identity, error) {
 	ref, one := of.(*writv1.EntityRef)
-	id, err := s.api.allow(ctx, Call{Method: method, Permission: auth.Read, Entity: &writv1.EntityRef{Kind: of.GetKind(), Id: ref.GetId()}})
+	watch, _ := req.(*writv1.WatchRequest)
+	id, err := s.api.allow(ctx, Call{
+		Method: method, Permission: auth.Read, Entity: &writv1.EntityRef{Kind: of.GetKind(), Id: ref.GetId()}, AllTenants: watch.GetAllTenants(),
+	})
 	if err != nil {
 		return id, err
 	}

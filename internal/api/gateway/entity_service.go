@@ -26,8 +26,8 @@ type Forwarder interface {
 	Route(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error)
 }
 
-// EntityConfig holds what an [EntityService] needs. All fields but Names, Tracer, Audit and CheckKind
-// must be set.
+// EntityConfig holds what an [EntityService] needs. All fields but Names, Tracer, Audit, CheckKind and
+// CheckTenant must be set.
 type EntityConfig struct {
 	Registry    *entity.Registry
 	Forwarder   Forwarder
@@ -41,7 +41,9 @@ type EntityConfig struct {
 	Audit AuditLog
 	// CheckKind returns an error if this node must not serve a kind; it may be nil.
 	CheckKind func(kind string) error
-	Logger    *slog.Logger
+	// CheckTenant returns an error if this node must not serve a tenant that only a token implies; it may be nil.
+	CheckTenant func(ctx context.Context, tenant string, needs auth.Permission) error
+	Logger      *slog.Logger
 }
 
 // EntityService is the entry point for clients. It is safe for concurrent use.
@@ -53,6 +55,7 @@ type EntityService struct {
 	gate        *gate.Gate
 	audit       AuditLog
 	checkKind   func(kind string) error
+	checkTenant func(ctx context.Context, tenant string, needs auth.Permission) error
 	refusals    *refusalLog
 	unserved    unserved
 	limits      apilimits.Limits
@@ -80,6 +83,7 @@ func NewEntityService(cfg EntityConfig) (*EntityService, error) {
 		gate:        gate.ForClients(cfg.Limits, cfg.Credentials),
 		audit:       cfg.Audit,
 		checkKind:   cfg.CheckKind,
+		checkTenant: cfg.CheckTenant,
 		refusals:    &refusalLog{log: cfg.Logger},
 		unserved:    unserved{registry: cfg.Registry, byKind: map[string]*unservedRun{}},
 		limits:      cfg.Limits,

@@ -132,3 +132,8 @@ func (w *Watch) Remarks() []string {
 	last := w.last.Load()
 	return slices.DeleteFunc(slices.Concat(last.GetProblems(), last.GetUnfinished()), func(text string) bool { return strings.Contains(text, notKnown) })
 }
+
+// SawNodeWithoutTokens reports whether a node has answered the last [Watch.Compare], and had no tokens.
+func (w *Watch) SawNodeWithoutTokens() bool {
+	return slices.ContainsFunc(w.last.Load().GetNodes(), func(n *nodev1.NodeKeys) bool { return n.GetTls() != "" && n.GetTokens() == 0 })
+}

@@ -36,7 +36,15 @@ func (s security) Keys(ctx context.Context, _ *nodev1.KeysRequest) (*nodev1.Keys
 	if len(s.Names()) == 0 { // with no nodes known, comparing their keys would wrongly find no differences
 		return nil, grpcerr.ToStatus(s.node.ErrNotFormed())
 	}
-	return s.node.KeyWatch.Compare(ctx), nil
+	res := proto.CloneOf(s.node.KeyWatch.Compare(ctx))
+	warning, err := s.node.TenantGuard.Warning(ctx)
+	if err != nil {
+		warning = err.Error()
+	}
+	if warning != "" {
+		res.Warnings = append(res.Warnings, warning)
+	}
+	return res, nil
 }
 
 // Names implements keys.Cluster.

@@ -21,6 +21,7 @@ import (
 	"writ/internal/services/backup"
 	"writ/internal/services/crashloop"
 	"writ/internal/services/schemaguard"
+	"writ/internal/services/tenantguard"
 	"writ/internal/services/verify"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -49,6 +50,7 @@ type Deps struct {
 	Peers       *route.Peers
 	Keys        *keys.Set
 	KeyWatch    *keys.Watch
+	TenantGuard *tenantguard.Guard
 	AuditLog    *auditlog.Log
 	Journal     *crashloop.Journal
 	Auditor     *verify.Auditor
