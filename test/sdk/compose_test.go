@@ -19,14 +19,18 @@ func TestComposeRestartLosesNoCall(t *testing.T) {
 	composeNewProjects(t, "restart", os.Getenv("WRIT_LONG") != "")
 }
 
+// TestComposeSecureCluster follows the manual from a clone to a cluster with TLS and tokens.
+func TestComposeSecureCluster(t *testing.T) {
+	t.Parallel()
+	needCompose(t)
+	if out, err := exec.CommandContext(t.Context(), "bash", "testdata/secure.sh", t.TempDir()).CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+}
+
 func composeNewProjects(t *testing.T, scenario string, withGo bool) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("SKIP: slow, and needs Docker")
-	}
-	if exec.CommandContext(t.Context(), "sh", "-c", "docker info && command -v docker-compose tsc node /usr/bin/python3").Run() != nil {
-		t.Skip("SKIP: needs Docker, docker-compose, Python, Node.js and tsc")
-	}
+	needCompose(t)
 	for _, language := range []string{"python", "typescript", "go"} {
 		t.Run(language, func(t *testing.T) {
 			if language == "go" && !withGo {
@@ -37,5 +41,15 @@ func composeNewProjects(t *testing.T, scenario string, withGo bool) {
 				t.Fatalf("%v\n%s", err, out)
 			}
 		})
+	}
+}
+
+func needCompose(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("SKIP: slow, and needs Docker")
+	}
+	if exec.CommandContext(t.Context(), "sh", "-c", "docker info && command -v docker-compose tsc node /usr/bin/python3").Run() != nil {
+		t.Skip("SKIP: needs Docker, docker-compose, Python, Node.js and tsc")
 	}
 }

@@ -15,6 +15,7 @@ import (
 )
 
 type securityCommand struct {
+	Init   securityInitCommand   `cmd:"" help:"Create the certificates, the gossip key and the tokens of a secure cluster, or add or renew a node's certificate."`
 	Status securityStatusCommand `cmd:"" help:"Compare the certificates, gossip keys and tokens of all nodes. Exits with 1 unless they agree."`
 	Log    securityLogCommand    `cmd:"" help:"Show the audit log of admin operations."`
 	Token  tokenCommand          `cmd:"" help:"Generate a random token, and its hash for the token table."`

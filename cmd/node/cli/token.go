@@ -1,11 +1,9 @@
 package cli
 
 import (
-	"crypto/rand"
-	"crypto/sha256"
 	"fmt"
 
-	"writ/internal/api/auth"
+	"writ/internal/tools/credentials"
 )
 
 // tokenCommand generates a token. It needs no cluster.
@@ -15,8 +13,7 @@ type tokenCommand struct {
 
 // Run implements the subcommand.
 func (c *tokenCommand) Run(std streams) error {
-	token := rand.Text()
-	hash := fmt.Sprintf("%s%x", auth.HashPrefix, sha256.Sum256([]byte(token)))
+	token, hash := credentials.NewToken()
 	if c.JSON {
 		return printJSON(std.out, map[string]string{"token": token, "hash": hash})
 	}

@@ -1,4 +1,4 @@
-# compose.sh DIRECTORY LANGUAGE: follows the README of a project from "writ new" in containers, up to two changes.
+# compose.sh DIRECTORY LANGUAGE: follows the README of a project from "writ new" in containers, with TLS and tokens, up to two changes.
 # The nodes listen on a loopback address of their own, and the workers use this machine's interpreters, so that no
 # image is pulled. WRIT_NODE may name a static binary.
 set -euo pipefail
@@ -28,12 +28,19 @@ fi
 # follow runs the commands of a section of the README.
 follow() {
 	bash -exc "$(sed -n "/^## $1/,/^\`\`\`\$/p" README.md | sed -E -e '1,/^```sh/d' -e '$d' \
-		-e 's/docker compose/docker-compose/' -e "s/^(writ|go run \.) health/& --http $at:7401/")"
+		-e 's/docker compose/docker-compose/' -e "s/^(writ|go run \.) health/& --http $at:7401/" -e "s/security init n1/&=$at/")"
 }
 # offer adds a seat to a new show, and checks how many the handler has made of it.
 offer() {
-	writ submit --kind show --id "show$1${2-}" --key k --command Offer --data '{"seats": 1}'
-	curl -fsS "$at:7401/v1/show/show$1${2-}" | grep "\"free\":\"$1\""
+	as application writ submit --kind show --id "show$1${2-}" --key k --command Offer --data '{"seats": 1}'
+	as application writ read --kind show --id "show$1${2-}" | tr -d ' ' | grep "\"free\":\"$1\""
+}
+# as runs a command with the token of a role, if the cluster has tokens.
+as() {
+	local role=$1
+	shift
+	[ -d writ-credentials ] || { "$@"; return; }
+	WRIT_CA=writ-credentials/public/ca.crt WRIT_TOKEN_FILE=writ-credentials/tokens/$role "$@"
 }
 
 if [ -n "${3-}" ]; then # a scenario that takes the place of the changes
@@ -42,6 +49,12 @@ if [ -n "${3-}" ]; then # a scenario that takes the place of the changes
 fi
 follow 'Run it in containers'
 offer 1
+follow 'Add TLS and tokens'
+as application writ read --kind show --id show1 | tr -d ' ' | grep '"free":"1"'
+(WRIT_CA=writ-credentials/public/ca.crt writ read --kind show --id show1 || true) 2>&1 | grep UNAUTHENTICATED
+# A worker has the CA's certificate and nothing else, in its container or in its image.
+docker export "$(docker-compose ps -q worker1)" | tar -t | { grep -E 'writ-credentials|\.key$|tokens' || true; } | cmp - /dev/null
+docker inspect -f '{{range .Mounts}}{{println .Destination}}{{end}}' "$(docker-compose ps -q worker1)" | grep credentials | cmp - <(echo /credentials/public)
 
 # The first change leaves the manifest as it is.
 sed -i 's/ += \(.*[sS]eats\)/ += 2 * \1/' $handlers
@@ -50,7 +63,7 @@ if [ "$language" != go ]; then # a restart must not deploy it
 	docker-compose restart worker1 worker2
 	offer 1 restarted
 fi
-follow 'Deploy a change' | tee "$work/output"
+as pipeline follow 'Deploy a change' | tee "$work/output"
 grep 'manifest is unchanged' "$work/output"
 offer 2
 
@@ -66,18 +79,20 @@ go)
 	sed -i 's/SinkFunction{/&worker.Function(kinds.Builder, kinds.Build)/' worker/main.go
 	;;
 esac
-follow 'Deploy a change'
+as pipeline follow 'Deploy a change'
 offer 3
-writ submit --kind hall --id globe --key k --command Offer --data '{"seats": 1}'
+as application writ submit --kind hall --id globe --key k --command Offer --data '{"seats": 1}'
 
 # Calls that must not be repeated are running while all containers restart. None is lost.
 [ "$language" = go ] || exit 0
 await() { timeout 120 bash -c "until $1; do sleep 0.2; done"; }
-for hall in 1 2 3 4 5; do writ submit --kind hall --id $hall --key k --command Offer --data '{"seats": 1}'; done
-echo '{"builder": {}}' | writ sinks set -f -
+is_free() { as application writ read --kind hall --id "$1" | tr -d ' ' | grep "\"free\":\"$2\""; }
+export -f as is_free
+for hall in 1 2 3 4 5; do as application writ submit --kind hall --id $hall --key k --command Offer --data '{"seats": 1}'; done
+echo '{"builder": {}}' | as admin writ sinks set -f -
 six_calls='[ "$(docker-compose logs worker1 worker2 | grep -c building)" = 6 ]'
 await "$six_calls"
-curl -fsS "$at:7401/v1/hall/5" | grep '"free":"0"'
+is_free 5 0
 docker-compose restart
-for hall in globe 1 2 3 4 5; do await "curl -fs $at:7401/v1/hall/$hall | grep '\"free\":\"1\"'"; done
+for hall in globe 1 2 3 4 5; do await "is_free $hall 1"; done
 await "$six_calls"
