@@ -3,7 +3,6 @@ package replica
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
 	"time"
 
@@ -19,10 +18,7 @@ const (
 	// DefaultLogRetention is the default of Config.LogRetention. It is long enough for a daily backup to find
 	// the previous day's entries.
 	DefaultLogRetention = 48 * time.Hour
-	// purgeWait is how long PurgeLog waits for followers and backups that still need log entries. It is longer
-	// than the maximum interval at which a continuous backup archives the log, which is one minute.
-	purgeWait = 70 * time.Second
-	purgePoll = 20 * time.Millisecond
+	trimPoll = 20 * time.Millisecond
 	// ageSaves is the number of times per expiry period that the age of a log's entries is saved to disk. The
 	// period is half of LogRetention (see Host.expireLogs), so by default the age is saved every ten minutes.
 	// After a restart, the time since the last save does not count toward the age.
@@ -30,7 +26,7 @@ const (
 )
 
 // expireLogs runs until the host closes, and removes log entries that are older than LogRetention. It also
-// runs the purges that PurgeLog requests.
+// runs the purges that [Host.requestPurge] sends.
 //
 // To track age, each shard's log stores an age mark: the log's last index at some moment, and how long the
 // replica has run since that moment. When that time reaches half of LogRetention, the entries before the
@@ -40,7 +36,7 @@ func (h *Host) expireLogs() {
 	period := h.config.LogRetention / 2
 	tick := time.NewTicker(min(period/4, time.Minute))
 	defer tick.Stop()
-	for {
+	for scrubbed := time.Now(); ; {
 		select {
 		case <-h.ctx.Done():
 			return
@@ -49,7 +45,8 @@ func (h *Host) expireLogs() {
 			continue
 		case <-tick.C:
 		}
-		expired := false
+		// The log's files may hold the entries of replicas that have all moved away.
+		expired := len(h.Replicas()) == 0 && time.Since(scrubbed) >= period
 		h.eachServing(func(r *Replica) {
 			r.log.SaveHolds() // forget the backups that have fallen silent
 			expired = r.expire(period) || expired
@@ -57,6 +54,7 @@ func (h *Host) expireLogs() {
 		if !expired {
 			continue
 		}
+		scrubbed = time.Now()
 		if err := h.log.Scrub(h.ctx); err != nil && h.ctx.Err() == nil {
 			h.logger.Warn("expired log entries are still in the log's files", slog.Any("error", err))
 		}
@@ -111,68 +109,30 @@ func (r *Replica) dropBefore(ctx context.Context, index uint64, wait time.Durati
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	defer context.AfterFunc(r.ctx, cancel)()
-	for r.log.HoldsBefore(index) {
-		_, last := r.log.Bounds()
-		r.trim(last + 1 - min(index, last))
-		if !pause.For(ctx, purgePoll) {
-			return !r.log.HoldsBefore(index)
+	for !r.trimBefore(index) {
+		if !pause.For(ctx, trimPoll) {
+			return !r.log.HoldsBefore(r.trimTarget(index))
 		}
 	}
 	return true
 }
 
-// PurgeLog removes all applied entries except the last one from every shard's log, and from the log's files.
-// It also deletes cached copies of shard files. It fails if, after a wait, a follower or a backup still needs
-// some entries.
-func (h *Host) PurgeLog(ctx context.Context) error {
-	if h.log == nil {
-		return h.lost
+// trimBefore reports whether the entries before index are gone from the log store. If not, it starts to remove them.
+func (r *Replica) trimBefore(index uint64) (gone bool) {
+	index = r.trimTarget(index)
+	if !r.log.HoldsBefore(index) {
+		return true
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(h.ctx, cancel)()
-	done := make(chan error, 1)
-	select {
-	case h.purges <- func() { done <- h.purge(ctx) }: // the purge runs in the goroutine of expireLogs, so that Close waits for it
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	select {
-	case err := <-done:
-		return err
-	case <-ctx.Done(): // do not wait for the disk, because a stopping node waits for this call to return
-		return ctx.Err()
-	}
+	_, last := r.log.Bounds()
+	r.trim(last + 1 - min(index, last))
+	return false
 }
 
-func (h *Host) purge(ctx context.Context) error {
-	var held []uint32
-	over := time.Now().Add(purgeWait)
-	h.eachServing(func(r *Replica) {
-		if ctx.Err() != nil {
-			return
-		}
-		r.copies.purge(ctx)
-		if !r.dropBefore(ctx, r.applied.Load(), max(time.Until(over), time.Second)) {
-			held = append(held, r.key.Shard)
-		}
-	})
-	if err := cmp.Or(ctx.Err(), h.log.Scrub(ctx)); err != nil || len(held) == 0 {
-		return err
+// trimTarget lowers an applied index to that of the last entry with records. Only such entries hold data, and the log
+// cannot be trimmed beyond that one, because a change of members does not advance the shard file's index.
+func (r *Replica) trimTarget(index uint64) uint64 {
+	if r.applied.Load() < index {
+		return index
 	}
-	return fmt.Errorf("the logs of shards %v keep old entries for a follower or a backup that is behind: try again when it has caught up", held)
-}
-
-// purge discards the latest cached copy of the shard file. Followers receive such copies as snapshots, so the
-// log retains the entries that follow a copy. Unless a copy is still being read, purge allows those
-// entries to be trimmed. At worst, a follower that has just received a copy will need another one.
-func (c *copies) purge(ctx context.Context) {
-	select {
-	case c.making <- struct{}{}:
-		defer func() { <-c.making }()
-	case <-ctx.Done():
-		return
-	}
-	c.discard()
-	c.replica.log.DropReleasedPins()
+	return min(index, r.store.Meta().GetIndex())
 }

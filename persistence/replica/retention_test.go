@@ -80,7 +80,7 @@ func testPurgeEndsWithItsCaller(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	began := time.Now()
-	if err := h.PurgeLog(ctx); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) > purgeWait/2 {
+	if err := h.PurgeLog(ctx); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) > PurgeWait/2 {
 		t.Errorf("the purge ended after %v with %v", time.Since(began), err)
 	}
 }

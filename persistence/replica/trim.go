@@ -44,11 +44,9 @@ func spread(interval time.Duration) time.Duration {
 // trim removes old entries from the log. It keeps the given number of newest entries, and any others that are
 // still needed. It first flushes the state machine if that allows removing more.
 func (g *group) trim(keep uint64) {
-	followers, limit := uint64(0), g.log.CatchUpLimit(g.machine.size())
-	if g.await(g.ctx, g.ask(func(c *consensus.Core, r *request) {
-		followers = c.NeededByFollowers(limit)
-		answer(r, nil, nil)
-	})) != nil {
+	limit := g.log.CatchUpLimit(g.machine.size())
+	followers, err := g.neededByFollowers(limit)
+	if err != nil {
 		return
 	}
 	if min(followers, g.log.FirstNeeded(keep, math.MaxUint64, limit)) > g.machine.floor() {
@@ -58,4 +56,17 @@ func (g *group) trim(keep uint64) {
 	}
 	index := g.log.FirstNeeded(keep, g.machine.floor(), limit)
 	g.do(func(c *consensus.Core) { c.Trim(min(index, c.NeededByFollowers(limit))) })
+}
+
+// neededByFollowers asks the Raft core for [consensus.Core.NeededByFollowers].
+func (g *group) neededByFollowers(limit uint64) (uint64, error) {
+	var first uint64
+	err := g.await(g.ctx, g.ask(func(c *consensus.Core, r *request) {
+		first = c.NeededByFollowers(limit)
+		answer(r, nil, nil)
+	}))
+	if err != nil {
+		return 0, err
+	}
+	return first, nil
 }

@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	"writ/internal/base/shardmap"
 	"writ/internal/base/shardwalk"
 	"writ/internal/base/util/pause"
+	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
 )
@@ -35,7 +37,11 @@ func (c *clusterCompactCommand) change(ctx context.Context, std streams, admin n
 	if err != nil {
 		return nil, err
 	}
-	if err := c.purgeLogs(ctx, std, admin, replicas); err != nil {
+	former, err := c.formerHolders(ctx, std, replicas)
+	if err != nil {
+		return nil, err
+	}
+	if err := c.purgeLogs(ctx, std, admin, slices.Concat(replicas, former)); err != nil {
 		return nil, err
 	}
 	return map[string][]compactedReplica{"replicas": replicas}, nil
@@ -107,7 +113,7 @@ func (c *clusterCompactCommand) compact(
 	for left, progressed := planned, time.Now(); len(left) > 0; {
 		progress.set("compacting replicas", float64(len(done)), len(done)+len(left))
 		r, total := left[0], count(len(done)+len(left), "replica")
-		res, failed := admin.CompactReplica(ctx, &nodev1.CompactReplicaRequest{Shard: r.Shard, Node: r.Node, CatchUp: c.PurgeLog})
+		res, failed := c.compactReplica(ctx, progress, admin, r)
 		if failed == nil {
 			r.BytesBefore, r.BytesAfter = res.GetBytesBefore(), res.GetBytesAfter()
 			done, progressed = append(done, r), time.Now()
@@ -136,14 +142,70 @@ func (c *clusterCompactCommand) compact(
 	return done, nil
 }
 
+// compactReplica compacts one replica, and names it if that takes long.
+func (c *clusterCompactCommand) compactReplica(ctx context.Context, progress *tracker, admin nodev1.AdminServiceClient, r compactedReplica) (*nodev1.CompactReplicaResponse, error) {
+	if c.PurgeLog {
+		slow := time.AfterFunc(meterEvery, func() {
+			progress.remark(fmt.Sprintf("shard %d on %s: waiting for the replica to catch up with its leader and rewrite its file", r.Shard, r.Node))
+		})
+		defer slow.Stop()
+	}
+	return admin.CompactReplica(ctx, &nodev1.CompactReplicaRequest{Shard: r.Shard, Node: r.Node, CatchUp: c.PurgeLog})
+}
+
 // copiedForSplits returns a number that changes while a split copies its shard.
 func copiedForSplits(s *nodev1.StatusResponse) (percent uint32) {
 	for _, split := range s.GetSplits() {
-		for _, replica := range split.GetReplicas() {
-			percent += replica.GetPercent()
+		for _, r := range split.GetReplicas() {
+			percent += r.GetPercent()
 		}
 	}
 	return percent
+}
+
+// formerHolders returns an entry, with only its node, for each live node that has none of the replicas. Its log may
+// still hold the entries of shards that have moved away.
+func (c *clusterCompactCommand) formerHolders(ctx context.Context, std streams, replicas []compactedReplica) (list []compactedReplica, _ error) {
+	if !c.PurgeLog || len(c.Shard) > 0 {
+		return nil, nil
+	}
+	s, err := c.cluster.Status(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("the shard files are compacted, but the logs are not purged: %w", err)
+	}
+	nodes := s.GetMeta().GetNodes()
+	for _, name := range slices.Sorted(maps.Keys(nodes)) {
+		switch {
+		case nodes[name].GetState() == nodev1.NodeEntry_REMOVED, len(c.Node) > 0 && !slices.Contains(c.Node, name):
+		case slices.ContainsFunc(replicas, func(r compactedReplica) bool { return r.Node == name }):
+		case slices.ContainsFunc(s.GetMembers(), func(m *nodev1.MemberStatus) bool { return m.GetName() == name && m.GetAlive() }):
+			list = append(list, compactedReplica{Node: name})
+		default:
+			fmt.Fprintf(std.err, "warning: node %s is down, and may still have the data of shards that it once held: repeat this when it is up, or delete its data directory\n", name)
+		}
+	}
+	return list, nil
+}
+
+// purgeLog purges the log of one node, and says what it waits for. It returns the node's first response.
+func purgeLog(ctx context.Context, std streams, admin nodev1.AdminServiceClient, node string) (*nodev1.PurgeLogResponse, error) {
+	progress := newTracker(std.err)
+	defer progress.end()
+	progress.set("purging the log of "+node, 0, 0)
+	first, err := admin.PurgeLog(ctx, &nodev1.PurgeLogRequest{Node: node, Poll: true})
+	shown := ""
+	for res, end := first, time.Now().Add(replica.PurgeWait); err == nil && len(res.GetWaits()) > 0; {
+		waits := replica.DescribeWaits(res.GetWaits())
+		if time.Now().After(end) {
+			return nil, fmt.Errorf("node %s keeps old entries for %s: run this again later", node, waits)
+		}
+		if waits != shown {
+			shown = waits
+			progress.remark(fmt.Sprintf("log of %s: waiting for %s", node, waits))
+		}
+		res, err = admin.PurgeLog(ctx, &nodev1.PurgeLogRequest{Node: node, Poll: true, Waits: res.GetWaits()})
+	}
+	return first, err
 }
 
 func (c *clusterCompactCommand) purgeLogs(ctx context.Context, std streams, admin nodev1.AdminServiceClient, replicas []compactedReplica) error {
@@ -155,7 +217,7 @@ func (c *clusterCompactCommand) purgeLogs(ctx context.Context, std streams, admi
 			continue
 		}
 		if !c.DryRun {
-			res, err := admin.PurgeLog(ctx, &nodev1.PurgeLogRequest{Node: r.Node})
+			res, err := purgeLog(ctx, std, admin, r.Node)
 			if err != nil {
 				return fmt.Errorf("the shard files are compacted, but the logs are not purged: %w", err)
 			}

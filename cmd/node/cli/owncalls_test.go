@@ -132,16 +132,18 @@ func (c *roleCluster) serve(app worker.App) {
 	expectOutput(c.t, c.as("deploy", "deploy --wait 1m --file", c.manifest(app)), 0, "is at version")
 }
 
-// restoreRelease fills the directory of n1 from the backup that a release has written.
-func (c *roleCluster) restoreRelease(version string) {
-	c.t.Helper()
-	stored, err := zip.OpenReader("../../../test/releases/testdata/" + version + ".zip")
-	noError(c.t, err)
+// startRestoredRoleCluster starts a cluster from the backup of a release that has an older format.
+func startRestoredRoleCluster(t *testing.T) *roleCluster {
+	t.Helper()
+	<-time.After(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))) // after the backup was made
+	stored, err := zip.OpenReader("../../../test/releases/testdata/0.10.0.zip")
+	noError(t, err)
 	defer stored.Close()
-	dir := c.t.TempDir()
-	noError(c.t, os.CopyFS(dir, stored))
-	expectOutput(c.t, call(c.t, "backup", "restore", "--from", filepath.Join(dir, "backups"), "--key-file", filepath.Join(dir, "backup.key"),
+	c, dir := newRoleCluster(t), t.TempDir()
+	noError(t, os.CopyFS(dir, stored))
+	expectOutput(t, call(t, "backup", "restore", "--from", filepath.Join(dir, "backups"), "--key-file", filepath.Join(dir, "backup.key"),
 		"--id", "n1", "--dir", filepath.Join(c.dir, "n1")), 0, "")
+	return c.start()
 }
 
 // testLateRepliesEndCalls makes calls that succeed after their timeout, so that their lanes are parked first. Among so
@@ -201,10 +203,7 @@ func TestLateRepliesEndCallsWithTokens(t *testing.T) {
 
 func TestCompactionAfterAnUpgradeNeedsOnlyItsPermission(t *testing.T) {
 	virtual.Test(t, func(t *testing.T) {
-		<-time.After(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))) // after the backup was made
-		c := newRoleCluster(t)
-		c.restoreRelease("0.10.0")
-		c.start()
+		c := startRestoredRoleCluster(t)
 		awaitText(t, func() string { return c.as("cluster", "cluster upgrade").String() }, "exit 0")
 		var status struct {
 			Shards []struct {

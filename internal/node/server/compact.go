@@ -126,12 +126,22 @@ func (a *admin) PurgeLog(ctx context.Context, req *nodev1.PurgeLogRequest) (*nod
 	if p == nil {
 		return nil, grpcerr.ToStatus(a.node.ErrNotFormed())
 	}
-	cleared, err := a.node.askFailures(ctx, &nodev1.OwnFailuresRequest{ClusterId: a.node.ClusterID(), Clear: true})
-	if err != nil {
-		return nil, err
+	res := &nodev1.PurgeLogResponse{}
+	if len(req.GetWaits()) == 0 {
+		cleared, err := a.node.askFailures(ctx, &nodev1.OwnFailuresRequest{ClusterId: a.node.ClusterID(), Clear: true})
+		if err != nil {
+			return nil, err
+		}
+		res.UnclearedNodes, res.FailuresCleared = cleared.GetMissingNodes(), true
 	}
-	if err := p.Host.PurgeLog(ctx); err != nil {
+	var err error
+	if req.GetPoll() {
+		res.Waits, err = p.Host.PollPurge(ctx, req.GetWaits())
+	} else {
+		err = p.Host.PurgeLog(ctx)
+	}
+	if err != nil {
 		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "node %s: %v", a.node.ID, err))
 	}
-	return &nodev1.PurgeLogResponse{UnclearedNodes: cleared.GetMissingNodes(), FailuresCleared: true}, nil
+	return res, nil
 }

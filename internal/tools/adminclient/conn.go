@@ -60,6 +60,9 @@ func (c *Conn) Connect(ctx context.Context) error {
 // If a call that changes the cluster fails but may have taken effect, the error wraps [ErrUnknown].
 func (c *Conn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
 	repeatable := isRepeatable(method)
+	if waitsAtNode(method) {
+		return c.invokeBriefly(ctx, func(n *nodeConn) error { return n.Invoke(ctx, method, req, reply, opts...) })
+	}
 	if !changes(req) {
 		return c.invoke(ctx, repeatable, func(n *nodeConn) error { return n.Invoke(ctx, method, req, reply, opts...) })
 	}
@@ -79,6 +82,16 @@ func (c *Conn) Invoke(ctx context.Context, method string, req, reply any, opts .
 		}
 		if !repeatable || !transient || time.Since(began) > patience || !pause.For(ctx, connectBackoff) {
 			return withDoubt(err, inDoubt)
+		}
+	}
+}
+
+// invokeBriefly repeats a refused call on the nodes in turn, but only for as long as elections may explain the refusal.
+func (c *Conn) invokeBriefly(ctx context.Context, attempt func(*nodeConn) error) error {
+	for began := time.Now(); ; c.passOver() {
+		err := c.call(ctx, true, attempt)
+		if !leaderless(err) || time.Since(began) > 2*electionPatience || !pause.For(ctx, 2*connectBackoff) {
+			return err
 		}
 	}
 }

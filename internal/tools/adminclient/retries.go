@@ -25,14 +25,24 @@ var ErrUnknown = errors.New("the outcome is unknown")
 
 // Retries is the gRPC service config that retries admin calls, so that they survive a change of a shard's
 // leader. That is safe because every admin call is idempotent. The Status call is not retried, because it is
-// used to probe whether a node answers.
+// used to probe whether a node answers. Neither are the calls for which [waitsAtNode] is true.
 const Retries = `{"methodConfig": [{
-	"name": [{"service": "writ.node.v1.AdminService", "method": "Status"}]
+	"name": [
+		{"service": "writ.node.v1.AdminService", "method": "Status"},
+		{"service": "writ.node.v1.AdminService", "method": "CompactReplica"},
+		{"service": "writ.node.v1.AdminService", "method": "PurgeLog"}
+	]
 }, {
 	"name": [{"service": "writ.node.v1.AdminService"}],
 	"retryPolicy": {"maxAttempts": 5, "initialBackoff": "0.2s", "maxBackoff": "2s", "backoffMultiplier": 2,
 		"retryableStatusCodes": ["UNAVAILABLE"]}
 }]}`
+
+// waitsAtNode reports whether a node may wait a minute for a follower or a backup before it refuses a method's call.
+// Repeating such a refusal would only hide it for many minutes.
+func waitsAtNode(method string) bool {
+	return method == nodev1.AdminService_CompactReplica_FullMethodName || method == nodev1.AdminService_PurgeLog_FullMethodName
+}
 
 // changes reports whether a request makes a change whose outcome an operator must know.
 func changes(req any) bool {

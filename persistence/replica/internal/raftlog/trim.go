@@ -32,16 +32,44 @@ func (l *Log) FirstNeeded(keep, floor, catchUpLimit uint64) uint64 {
 	defer l.mu.Unlock()
 	index := l.last + 1 - min(l.last, keep)
 	index = min(index, floor)
+	index, _ = l.retained(index, catchUpLimit)
+	return index
+}
+
+// Retainer is what keeps entries in a log.
+type Retainer int
+
+// These are the retainers.
+const (
+	Nobody       Retainer = iota
+	Backup                // see [Log.Keep]
+	OwnSnapshot           // see [Log.Pin]
+	PeerSnapshot          // see [Log.PinForPeer]
+)
+
+// RetainerBefore returns what needs the oldest of the entries before index. catchUpLimit is as in [Log.FirstNeeded].
+func (l *Log) RetainerBefore(index, catchUpLimit uint64) Retainer {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	_, by := l.retained(index, catchUpLimit)
+	return by
+}
+
+// retained lowers an index to the oldest entry that a pin or a hold retains. The caller holds mu.
+func (l *Log) retained(index, catchUpLimit uint64) (_ uint64, by Retainer) {
 	oldest := max(catchUpLimit, max(l.first, 1)-1) // a pin is useless once entries after it are gone
 	for _, p := range l.pins {
-		if !p.expired() && p.index >= oldest {
-			index = min(index, p.index)
+		if !p.expired() && p.index >= oldest && p.index < index {
+			index, by = p.index, OwnSnapshot
 		}
 	}
-	if time.Now().Before(l.peerPinnedUntil) && l.peerPinned >= oldest {
-		index = min(index, l.peerPinned)
+	if time.Now().Before(l.peerPinnedUntil) && l.peerPinned >= oldest && l.peerPinned < index {
+		index, by = l.peerPinned, PeerSnapshot
 	}
-	return l.firstHeld(index)
+	if held := l.firstHeld(index); held < index {
+		return held, Backup
+	}
+	return index, by
 }
 
 // EntriesIn returns how many of the newest entries add up to about the given size, but at least MinTrailing.
