@@ -93,7 +93,7 @@ func (c *appsRemoveCommand) change(ctx context.Context, std streams, _ nodev1.Ad
 	if err != nil {
 		return nil, err
 	}
-	if err := c.checkSagas(ctx, c.cluster, app); err != nil {
+	if err := c.checkSagas(ctx, std, app); err != nil {
 		return nil, err
 	}
 	effects, err := deploycheck.ImpactOfApp(ctx, c.cluster, c.App, nil)
@@ -121,12 +121,12 @@ func (c *appsRemoveCommand) change(ctx context.Context, std streams, _ nodev1.Ad
 }
 
 // checkSagas returns an error if open sagas need the app.
-func (c *appsRemoveCommand) checkSagas(ctx context.Context, cluster *adminclient.Cluster, app *nodev1.App) error {
+func (c *appsRemoveCommand) checkSagas(ctx context.Context, std streams, app *nodev1.App) error {
 	v, err := apps.Load(app.GetCurrent(), nil)
 	if c.Force || err != nil { // an app that cannot be loaded runs no sagas
 		return nil
 	}
-	n, err := adminclient.SagasOfKinds(ctx, appsAdmin(cluster), v.KindNames())
+	n, err := deploycheck.OpenSagas(ctx, c.cluster, v)
 	hasSagas := slices.ContainsFunc(v.Manifest.GetKinds(), func(k *appv1.Kind) bool {
 		return slices.ContainsFunc(k.GetCommands(), func(c *appv1.Command) bool { return c.GetSaga() != nil })
 	})
@@ -135,6 +135,8 @@ func (c *appsRemoveCommand) checkSagas(ctx context.Context, cluster *adminclient
 		return fmt.Errorf(`app %s is needed by %s, which could neither finish nor be undone: see "writ sagas count", or add --force`, c.App, count(n, "open saga"))
 	case err != nil && hasSagas:
 		return fmt.Errorf("the open sagas of app %s cannot be counted, so removing it needs --force: %w", c.App, err)
+	case err != nil:
+		fmt.Fprintf(std.err, "warning: the open sagas of other apps, which may need app %s, were not checked: %s\n", c.App, oneLine(adminclient.Readable(err).Error()))
 	}
 	return nil
 }

@@ -15,7 +15,6 @@ import (
 	"writ/internal/kinds/apps"
 	"writ/internal/kinds/apps/manifest"
 	"writ/internal/kinds/schema"
-	"writ/internal/services/readers"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/deploycheck"
 	"writ/internal/tools/exitcode"
@@ -130,7 +129,7 @@ func deployVersion(ctx context.Context, cluster *adminclient.Cluster, std stream
 	result.Unchanged = replaces == next.Hash && deployed.GetNext() == nil && !next.Replaces(deployed.GetCurrent())
 	if next.Replaces(deployed.GetCurrent()) {
 		end := showWait(std.err, checkingStored)
-		result.Check, version, err = checkApp(ctx, cluster, deployed, next, o)
+		result.Check, version, err = checkApp(ctx, cluster, deployed, version, o)
 		end()
 		if err != nil {
 			return nil, err
@@ -158,25 +157,16 @@ func deployVersion(ctx context.Context, cluster *adminclient.Cluster, std stream
 
 // checkApp judges the next version of an app, which may not be deployed yet, against the cluster's history and
 // its other apps. It also returns the version as the cluster can store it.
-func checkApp(ctx context.Context, cluster *adminclient.Cluster, deployed *nodev1.App, next *apps.Version, o deployOptions) (*schema.Report, *nodev1.AppVersion, error) {
-	registry, err := apps.Builder{NewRegistry: readers.All().NewRegistry}.Build(next)
+func checkApp(ctx context.Context, cluster *adminclient.Cluster, deployed *nodev1.App, next *nodev1.AppVersion, o deployOptions) (*schema.Report, *nodev1.AppVersion, error) {
+	verdict, err := deploycheck.App(ctx, cluster, deployed.GetCurrent(), next, o.SkipCount)
 	if err != nil {
 		return nil, nil, err
 	}
-	c, err := deploycheck.Read(ctx, cluster, o.SkipCount)
-	if err != nil {
-		return nil, nil, err
-	}
-	report, version, err := next.Judge(*c, registry, deployed.GetCurrent())
-	if err != nil {
-		return nil, nil, err
-	}
-	effects, err := deploycheck.ImpactOfApp(ctx, cluster, next.Name, version)
-	for _, change := range effects {
+	for _, change := range verdict.Effects {
 		change.Breaks = change.Breaks && !o.definitionsFollow
-		report.Add(change)
+		verdict.Report.Add(change)
 	}
-	return report, version, err
+	return verdict.Report, verdict.Version, nil
 }
 
 // previewApp warns if the cluster would refuse a change of an app.

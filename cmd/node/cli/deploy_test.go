@@ -337,7 +337,7 @@ func testDeployTokenIsLimitedToItsKinds(t *testing.T) {
 		"the-token-of-a-worker": {"tenant": "default", "may": ["work"], "kinds": ["piggy"]}}`))
 	writ := towards("--addr", n.Addresses().GRPC, "--token", "the-token-of-the-bank")
 	own := bankManifest("piggy", "int64 cents = 1;")
-	expectOutput(t, writ(t, "deploy", "--file", manifestFile(t, own)), 0, `lacks the permission "view"`)
+	expectOutput(t, writ(t, "deploy", "--file", manifestFile(t, own)), 0, noFindings)
 	for _, line := range []string{bankManifest("other", "int64 cents = 1;"), `{"emits_to":["account"],` + own[1:]} {
 		if r := writ(t, "deploy", "--file", manifestFile(t, line)); r.status == 0 || !strings.Contains(r.err, "may not call the kind") {
 			t.Errorf("%s: %v", line, r)

@@ -83,7 +83,7 @@ func testDeployChecksSinks(t *testing.T) {
 	const day, week = `{"http": {"key_window": "24h"}}`, `{"http": {"key_window": "168h"}}`
 	c := startTeams(t)
 	ads := teams{t, c.at, "the-token-of-team-ads"}
-	ads.want(deployNow, sinkApp("ads", day), 0, "were not checked")
+	ads.want(deployNow, sinkApp("ads", day), 0, noFindings)
 	c.want(deployNow, sinkApp("payroll", ""), 0, noFindings)
 	c.want("sinks set --yes -f", acceptingBank(t), 0)
 

@@ -92,7 +92,7 @@ func (n *Node) openAdmin() {
 		Connectors: n.cfg.connectors(workersink.Node{}), Apps: n.apps, Workers: n.workers, CountStored: n.catalog.CountStored,
 		Pool: n.pool, Peers: n.peers, Keys: n.keys, KeyWatch: n.keyWatch, TenantGuard: n.tenantGuard, AuditLog: n.auditLog,
 		Journal: n.crashLog, Auditor: n.auditor, Sinks: n.sinks, Sources: n.sources, Secrets: n.secrets, Samples: n.metrics.History().Samples,
-		Application: n.metrics.History().Application, Failures: n.failures,
+		Application: n.metrics.History().Application, Failures: n.failures, Jobs: n.jobs,
 	})
 	n.metrics.Collect(telemetry.Sources{
 		Node: n.local, Version: Version, Auditor: n.auditor, Journal: n.crashLog, Sinks: n.sinks,

@@ -263,6 +263,11 @@ func entitiesRead(request, response proto.Message) (refs []*recordv1.Ref) {
 		refs = append(refs, r.GetEntity())
 	case *nodev1.FindCommandsRequest:
 		refs = append(refs, &recordv1.Ref{Tenant: r.GetTenant(), Kind: r.GetKind()})
+	case *nodev1.CheckAppRequest:
+		res, _ := response.(*nodev1.CheckAppResponse)
+		for _, kind := range res.GetData().GetTestedKinds() {
+			refs = append(refs, &recordv1.Ref{Tenant: "*", Kind: kind})
+		}
 	case *nodev1.CountStoredRequest:
 		if len(r.GetDescriptors()) > 0 { // it tests the values of all tenants
 			refs = append(refs, &recordv1.Ref{Tenant: "*", Kind: r.GetKind()})

@@ -33,6 +33,7 @@ func (c *Cluster) Judge(program string, registry *entity.Registry) (*Report, err
 	run.jsonFields()
 	run.unchecked()
 	run.waitingMessages()
+	run.unfinishedJobs()
 	run.kinds()
 	run.sagas()
 	if err := run.messages(); err != nil {
@@ -120,7 +121,7 @@ func (c *check) unchecked() {
 	c.report.Add(d.changes...)
 }
 
-// waitingMessages reports the timers, undelivered events and unfinished jobs that the new version could not
+// waitingMessages reports the timers, undelivered events and jobs' commands that the new version could not
 // handle.
 func (c *check) waitingMessages() {
 	deployed := c.deployed()
@@ -140,17 +141,28 @@ func (c *check) waitingMessages() {
 		}
 		c.report.Add(change)
 	}
-	for _, job := range c.jobs {
+}
+
+// unfinishedJobs reports the jobs that could not go on with the new version.
+func (c *check) unfinishedJobs() {
+	const remedy = `let the job finish, or run "writ jobs cancel"`
+	own := slices.DeleteFunc(slices.Clone(c.jobs), func(job *nodev1.JobSpec) bool { return !c.concerns(job.GetKind()) })
+	for i, job := range own {
 		d := &diff{subject: fmt.Sprintf("job %s of tenant %s", job.GetName(), job.GetTenant())}
-		const remedy = `let the job finish, or run "writ jobs cancel"`
+		if c.AnonymousJobs {
+			d.subject = fmt.Sprintf("unfinished job %d of %d", i+1, len(own))
+		}
 		switch def := c.registry.Kind(job.GetKind()); {
-		case !c.concerns(job.GetKind()):
 		case def == nil:
 			d.add(true, "its kind %q is not in this version; %s", job.GetKind(), remedy)
 		case job.GetIndex() != "" && !slices.Contains(def.Indexes(), job.GetIndex()):
 			d.add(true, "it selects entities by the index %q, which is not in this version; %s", job.GetIndex(), remedy)
 		default:
-			if path, found := unknownInCommand(def, job); found {
+			path, found := unknownInCommand(def, job)
+			if c.AnonymousJobs {
+				path = "in " + string(job.GetCommand().MessageName())
+			}
+			if found {
 				d.add(true, "its command has a field or an enum value that is not in this version (%.256s); %s", path, remedy)
 			}
 		}

@@ -9,6 +9,9 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
+// CountSkipped is the value of Cluster.Uncounted if the user has asked not to count the stored data.
+const CountSkipped = "the count was skipped"
+
 // Cluster holds what [Cluster.Judge] needs to know about a cluster.
 type Cluster struct {
 	History *History
@@ -36,6 +39,8 @@ type Cluster struct {
 	ListedPerShard int
 	// HiddenJobs is the number of unfinished jobs whose command's fields could not be read.
 	HiddenJobs int
+	// AnonymousJobs is set if the report must neither name jobs and their tenants, nor quote their commands.
+	AnonymousJobs bool
 	// Sagas counts the open sagas. SagasUnread is set if the token may not list them.
 	Sagas       []*nodev1.SagaCount
 	SagasUnread bool

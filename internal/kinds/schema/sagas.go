@@ -7,6 +7,7 @@ import (
 
 	"writ/internal/base/entityext"
 	appv1 "writ/proto/writ/app/v1"
+	nodev1 "writ/proto/writ/node/v1"
 )
 
 // sagas compares the program with what the open sagas need. None of these changes makes a node misread data, because a
@@ -51,6 +52,20 @@ func (c *check) sagas() {
 			}
 		}
 	}
+}
+
+// SagasNeeding returns how many of the counted sagas belong to one of the kinds, or may still send it a request.
+func SagasNeeding(counts []*nodev1.SagaCount, kinds []string) (n uint64) {
+	isListed := func(request string) bool {
+		kind, _, _ := strings.Cut(request, "/")
+		return slices.Contains(kinds, kind)
+	}
+	for _, c := range counts {
+		if isListed(c.GetKind()) || slices.ContainsFunc(c.GetNeededRequests(), isListed) {
+			n += c.GetCount()
+		}
+	}
+	return n
 }
 
 func sagaSubject(kind, command string) string {

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"maps"
 
@@ -8,12 +9,13 @@ import (
 	"writ/internal/api/auth"
 	"writ/internal/base/grpcerr"
 	"writ/internal/kinds/definitions"
+	"writ/internal/kinds/schema"
 	"writ/internal/services/impact"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 // CheckApp implements AdminService. The check runs on a node, because only a node knows the compiled kinds, and
-// because the token of one team may not read the manifests and definitions of others.
+// because a token for deploys may read neither the cluster's data, nor the manifests and definitions of other teams.
 func (a *admin) CheckApp(ctx context.Context, req *nodev1.CheckAppRequest) (*nodev1.CheckAppResponse, error) {
 	id, err := a.node.Keys.Credentials.Authenticate(ctx)
 	if err == nil {
@@ -33,13 +35,20 @@ func (a *admin) CheckApp(ctx context.Context, req *nodev1.CheckAppRequest) (*nod
 	if err != nil {
 		return nil, grpcerr.ToStatus(err)
 	}
+	res, version := &nodev1.CheckAppResponse{}, req.GetVersion()
+	if req.GetCheckData() {
+		check := &dataCheck{node: a.node, caller: id, state: state, history: history, req: req}
+		if res.Data, err = check.run(ctx); err != nil {
+			return nil, grpcerr.ToStatus(err)
+		}
+		version = cmp.Or(res.GetData().GetVersion(), version)
+	}
 	all := map[string]*nodev1.App{}
 	maps.Copy(all, state.GetApps())
-	all[req.GetApp()] = &nodev1.App{Current: req.GetVersion()}
-	if req.GetVersion() == nil {
+	all[req.GetApp()] = &nodev1.App{Current: version}
+	if version == nil {
 		delete(all, req.GetApp())
 	}
-	res := &nodev1.CheckAppResponse{}
 	next, err := a.node.Apps.BuildCurrent(all)
 	if err != nil {
 		return res, nil //nolint:nilerr // Deploy reports it
@@ -51,8 +60,6 @@ func (a *admin) CheckApp(ctx context.Context, req *nodev1.CheckAppRequest) (*nod
 			nodev1.Definition_SOURCE: definitions.DescribeStored(state, a.node.Sources, nodev1.Definition_SOURCE),
 		},
 	}
-	for _, change := range cluster.Check(req.GetApp(), next) {
-		res.Findings = append(res.Findings, &nodev1.CheckAppResponse_Finding{Breaks: change.Breaks, Subject: change.Subject, Text: change.Text})
-	}
+	res.Findings = append(res.Findings, schema.Findings(cluster.Check(req.GetApp(), next))...)
 	return res, nil
 }

@@ -60,6 +60,7 @@ type Deps struct {
 	Connectors  map[string]connectors.Open
 	Apps        *apps.Set
 	CountStored schemaguard.Counter
+	Jobs        gateway.Jobs
 	Workers     *remote.Pool
 	// Samples returns periodic measurements of this node, such as its throughput and latency, for the last
 	// hour.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -107,20 +106,6 @@ func SagaGroups(counts []*nodev1.SagaCount) []SagaGroup {
 		}
 	}
 	return groups
-}
-
-// SagasOfKinds counts the open sagas that belong to one of the kinds, or that have a request or an undo for one.
-func SagasOfKinds(ctx context.Context, admin nodev1.AdminServiceClient, kinds []string) (n uint64, _ error) {
-	found, err := Sagas(ctx, admin, &nodev1.ListSagasRequest{States: saga.OpenStates(), Count: true})
-	for _, c := range found.GetCounts() {
-		if slices.ContainsFunc(append(c.GetNeededRequests(), c.GetKind()), func(request string) bool {
-			kind, _, _ := strings.Cut(request, "/")
-			return slices.Contains(kinds, kind)
-		}) {
-			n += c.GetCount()
-		}
-	}
-	return n, err
 }
 
 // SagaAction is a decision that an operator can make on an open saga.

@@ -1,4 +1,5 @@
-// Package deploycheck reads from a running cluster what "writ check" and "writ deploy" compare new kinds with.
+// Package deploycheck compares new kinds with a running cluster. A node judges the apps of "writ deploy". For
+// "writ check", the package reads the cluster's data itself, because only the new binary has its kinds.
 package deploycheck
 
 import (
@@ -63,7 +64,7 @@ func Read(ctx context.Context, cluster *adminclient.Cluster, skipCount bool) (*s
 	if err != nil || c.Uncounted != "" {
 		return c, err
 	}
-	c.Uncounted = "the count was skipped"
+	c.Uncounted = schema.CountSkipped
 	if skipCount {
 		return c, nil
 	}
@@ -76,9 +77,7 @@ func denied(err error) bool {
 
 // readHistory returns a cluster that has only its history.
 func readHistory(ctx context.Context, cluster *adminclient.Cluster) (*schema.Cluster, error) {
-	// Probe through reflection, because a token for deploys may lack the permission "view".
-	admin := nodev1.NewAdminServiceClient(cluster.Conn(adminclient.AnswersReflection))
-	res, err := admin.GetSchemaHistory(ctx, &nodev1.GetSchemaHistoryRequest{Current: true})
+	res, err := appsAdmin(cluster).GetSchemaHistory(ctx, &nodev1.GetSchemaHistoryRequest{Current: true})
 	if err != nil {
 		return nil, err
 	}

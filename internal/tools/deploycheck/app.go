@@ -1,0 +1,82 @@
+package deploycheck
+
+import (
+	"context"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"writ/internal/kinds/apps"
+	"writ/internal/kinds/schema"
+	"writ/internal/services/readers"
+	"writ/internal/tools/adminclient"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// Verdict is the result of checking a version of an app.
+type Verdict struct {
+	// Report compares the version with the cluster's data.
+	Report *schema.Report
+	// Effects are those on sinks, sources and other apps.
+	Effects []schema.Change
+	// Version is the version as the cluster can store it.
+	Version *nodev1.AppVersion
+}
+
+// App has a node judge the next version of an app, whose current one may be nil. Unless skipCount is set, the node
+// reads every entity.
+func App(ctx context.Context, cluster *adminclient.Cluster, current, next *nodev1.AppVersion, skipCount bool) (*Verdict, error) {
+	declared, err := apps.LoadDeclared(next)
+	if err != nil {
+		return nil, err
+	}
+	registry, err := apps.Builder{NewRegistry: readers.All().NewRegistry}.Build(declared)
+	if err != nil {
+		return nil, err
+	}
+	admin := appsAdmin(cluster)
+	res, err := Retry(ctx, func() (*nodev1.CheckAppResponse, error) {
+		return admin.CheckApp(ctx, &nodev1.CheckAppRequest{App: declared.Name, Version: next, CheckData: true, SkipCount: skipCount})
+	})
+	if err != nil && !cannotCheck(err) {
+		return nil, err
+	}
+	data := res.GetData()
+	if data == nil {
+		return judgeHere(ctx, cluster, current, declared, registry, skipCount)
+	}
+	report := &schema.Report{Changes: schema.Changes(data.GetFindings()), Partial: data.GetPartial()}
+	return &Verdict{Report: report, Effects: schema.Changes(res.GetFindings()), Version: data.GetVersion()}, nil
+}
+
+// ImpactOfApp asks a node what a version of an app would do to sinks, sources and other apps. A nil version
+// stands for the app's removal.
+func ImpactOfApp(ctx context.Context, cluster *adminclient.Cluster, app string, version *nodev1.AppVersion) ([]schema.Change, error) {
+	admin := appsAdmin(cluster)
+	res, err := Retry(ctx, func() (*nodev1.CheckAppResponse, error) {
+		return admin.CheckApp(ctx, &nodev1.CheckAppRequest{App: app, Version: version})
+	})
+	if cannotCheck(err) {
+		const text = "sinks, sources and other apps were not checked: that needs nodes of version 0.11.0, and a token that covers the app"
+		return []schema.Change{{Subject: "cluster", Text: text}}, nil
+	}
+	return schema.Changes(res.GetFindings()), err
+}
+
+// OpenSagas returns the number of open sagas that need an app's current version.
+func OpenSagas(ctx context.Context, cluster *adminclient.Cluster, current *apps.Version) (uint64, error) {
+	admin := appsAdmin(cluster)
+	res, err := admin.CheckApp(ctx, &nodev1.CheckAppRequest{App: current.Name, CheckData: true})
+	if res.GetData() == nil && (err == nil || cannotCheck(err)) {
+		return countSagasHere(ctx, admin, current)
+	}
+	return res.GetData().GetOpenSagas(), err
+}
+
+// cannotCheck reports whether CheckApp has failed because of the node's version, or of a token for other kinds.
+func cannotCheck(err error) bool { return status.Code(err) == codes.Unimplemented || denied(err) }
+
+// appsAdmin finds a node through reflection, because a token for deploys may lack the permission "view".
+func appsAdmin(cluster *adminclient.Cluster) nodev1.AdminServiceClient {
+	return nodev1.NewAdminServiceClient(cluster.Conn(adminclient.AnswersReflection))
+}
