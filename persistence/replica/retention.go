@@ -18,7 +18,7 @@ const (
 	// DefaultLogRetention is the default of Config.LogRetention. It is long enough for a daily backup to find
 	// the previous day's entries.
 	DefaultLogRetention = 48 * time.Hour
-	trimPoll = 20 * time.Millisecond
+	trimPoll            = 20 * time.Millisecond
 	// ageSaves is the number of times per expiry period that the age of a log's entries is saved to disk. The
 	// period is half of LogRetention (see Host.expireLogs), so by default the age is saved every ten minutes.
 	// After a restart, the time since the last save does not count toward the age.

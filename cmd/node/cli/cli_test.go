@@ -487,10 +487,11 @@ func testParkedLanes(t *testing.T) {
 	call(t, "lanes", "skip", "--all").says(t, 0, "has already been skipped", fmt.Sprintf("would skip the first event of %d lanes with %d events waiting", lanes-1, lanes-1))
 	call(t, "lanes", "skip", "--destination", "nowhere/x01", "--yes", "--replay").says(t, 0, "1 lane done")
 	call(t, "lanes", "skip", "--destination", "nowhere/x00", "--yes", "--replay").says(t, 0, "1 lane done")
+	const assumed = `note: assumed tenant "default"; name another with --tenant` + "\n"
 	for _, args := range [][]string{
 		{"parked or paused", "skip"}, {"parked or paused", "skip", "--yes"}, {"parked", "replay", "--yes"}, {"paused", "resume", "--yes"}, {"active", "pause", "--yes", "--json"},
 	} {
-		if r := call(t, append(append([]string{"lanes"}, args[1:]...), "--entity", "shop/nobody")...); r.status != 0 || r.out != "" || r.err != "no "+args[0]+" lane matches\n" {
+		if r := call(t, append(append([]string{"lanes"}, args[1:]...), "--entity", "shop/nobody")...); r.status != 0 || r.out != "" || r.err != "no "+args[0]+" lane matches\n"+assumed {
 			t.Errorf("%v: %v", args, r)
 		}
 	}

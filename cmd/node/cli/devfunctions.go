@@ -61,7 +61,11 @@ func (f *devFunctions) update(ctx context.Context, admin nodev1.AdminServiceClie
 			}
 		}
 	}
-	return status.Code(err) != codes.PermissionDenied && status.Code(err) != codes.Unauthenticated
+	if status.Code(err) == codes.PermissionDenied || status.Code(err) == codes.Unauthenticated {
+		fmt.Fprintf(f.log, "warning: sink functions need \"writ sinks set\", because the apps cannot be listed: %v\n", adminclient.Readable(err))
+		return false
+	}
+	return true
 }
 
 func (f *devFunctions) define(ctx context.Context, admin nodev1.AdminServiceClient, version *nodev1.AppVersion) error {

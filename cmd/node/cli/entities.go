@@ -243,7 +243,7 @@ func (c *entitiesWatchCommand) Run(ctx context.Context, std streams, cl *client.
 		return usage("--id is empty: leave it out to watch the whole kind")
 	}
 	var err error
-	cursor := ""
+	cursor, empty := "", true
 	for batch, failure := range client.Watch(ctx, cl, anyKind(c.Kind), client.WatchOptions{ID: *cmp.Or(c.ID, new("")), Cursor: c.Cursor, Existing: c.Existing}) {
 		if err = failure; err == nil {
 			err = c.print(std.out, catalogjson.Changes{Entities: entitiesJSON(schemas.Of(c.Kind), batch.Entities), Cursor: batch.Cursor, CaughtUp: batch.CaughtUp})
@@ -251,9 +251,13 @@ func (c *entitiesWatchCommand) Run(ctx context.Context, std streams, cl *client.
 		if err != nil {
 			break
 		}
-		cursor = batch.Cursor
+		cursor, empty = batch.Cursor, empty && len(batch.Entities) == 0
 		if batch.CaughtUp {
 			c.cluster.Answered()
+			if empty {
+				c.noteAssumedTenant(ctx, c.cluster.Tenant)
+				empty = false
+			}
 			if c.Once {
 				break
 			}

@@ -34,7 +34,7 @@ func testEntities(t *testing.T) {
 	wants("entities list --states --page-token "+next, 0, "2 listed")
 	for flags, want := range map[string]int{"--states": 3, "--token other" + token: 0} {
 		var page catalogjson.Page
-		if err := json.Unmarshal([]byte(wants("entities list --json "+flags, 0, "")), &page); err != nil || len(page.Entities) != want {
+		if err := json.Unmarshal([]byte(call(t, strings.Fields("entities list --json "+flags)...).out), &page); err != nil || len(page.Entities) != want {
 			t.Errorf("%s: %+v, %v", flags, page, err)
 		}
 	}

@@ -65,6 +65,7 @@ func (c *entitiesCommandsCommand) Run(ctx context.Context, std streams, cluster 
 		fmt.Fprintf(std.err, "the search has not ended: continue with%s%s --page-token %s\n", timeFlag("since", req.GetSince()), timeFlag("until", req.GetUntil()), req.GetPageToken())
 	case err == nil && printed == 0:
 		fmt.Fprintln(std.err, "no remembered command matches")
+		c.noteAssumedTenant(ctx, c.Tenant)
 	}
 	return err
 }

@@ -60,6 +60,9 @@ func (f *jobFlags) start(ctx context.Context, std streams, spec *nodev1.JobSpec)
 	if err != nil {
 		return nil, err
 	}
+	if job.GetTotal() == 0 && !f.AllTenants {
+		f.noteAssumedTenant(ctx, cluster.Tenant)
+	}
 	if f.Detach {
 		return printJob(std, job)
 	}

@@ -93,10 +93,13 @@ func (c *entitiesRepairCommand) change(ctx context.Context, std streams, admin n
 	} else {
 		req.Delete = c.Delete
 	}
-	c.doubtTenant(ctx, std, cl, c.Kind, c.IfVersion == nil || *c.IfVersion == 0)
+	c.doubtNamedTenant(ctx, std, cl, c.Kind, c.IfVersion == nil || *c.IfVersion == 0)
 	res, err := admin.RepairEntity(ctx, req)
 	if err != nil {
 		return nil, err
+	}
+	if res.GetStateBefore() == nil {
+		c.noteAssumedTenant(ctx, cluster.Tenant)
 	}
 	printDifference(std.out, types, res)
 	if req.GetDelete() {

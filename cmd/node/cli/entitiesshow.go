@@ -43,7 +43,7 @@ func (c *entitiesShowCommand) Run(ctx context.Context, std streams, cl *client.C
 		return err
 	}
 	h := catalogjson.HistoryOf(res, nil)
-	c.doubtTenant(ctx, std, cl, c.Kind, h.Version == 0)
+	c.doubtTenant(ctx, std, cl, c.Kind, h.Version == 0 || c.Table != "" && len(res.GetEntries()) == 0)
 	if state := res.GetEntity().GetState(); state != nil {
 		h.State = types.JSON(state)
 	}

@@ -38,6 +38,9 @@ func (c *explainCommand) Run(ctx context.Context, std streams, admin nodev1.Admi
 		return monitor.Failures(ctx, req)
 	})
 	found.Print(std.out)
+	if found.Empty {
+		c.noteAssumedTenant(ctx, string(c.Tenant))
+	}
 	return nil
 }
 

@@ -91,6 +91,9 @@ func (c *exportCommand) Run(ctx context.Context, std streams, cluster *adminclie
 	}
 	fmt.Fprintf(std.err, "exported %s, %s and %s\n", count(int(w.States), "state"),
 		plural.Of(w.TableEntries, "table entry", "table entries"), plural.Of(w.JournalEntries, "journal entry", "journal entries"))
+	if c.From == nil && w.States+w.TableEntries+w.JournalEntries == 0 {
+		c.noteAssumedTenant(ctx, cluster.Tenant)
+	}
 	return nil
 }
 

@@ -108,6 +108,9 @@ func (c *lanesListCommand) Run(ctx context.Context, std streams, admin nodev1.Ad
 	}); err != nil {
 		return err
 	}
+	if table.lanes == 0 {
+		c.noteEntityTenant(ctx, string(c.Tenant), string(c.Entity))
+	}
 	return table.flush()
 }
 

@@ -106,6 +106,7 @@ func (c *laneAction) apply(ctx context.Context, std streams, admin nodev1.AdminS
 	}
 	if len(lanes) == 0 {
 		fmt.Fprintf(std.err, "no %s lane matches\n", from)
+		c.noteEntityTenant(ctx, string(c.Tenant), string(c.Entity))
 		return nil, nil
 	}
 	table := newLaneTable(std.out, false)

@@ -46,6 +46,7 @@ func (c *outboxListCommand) Run(ctx context.Context, std streams, admin nodev1.A
 	if err != nil || found {
 		return err
 	}
+	c.noteEntityTenant(ctx, string(c.Tenant), string(c.Entity))
 	if err := adminclient.CheckKinds(ctx, admin, filter.GetSourceKind(), filter.GetDestinationKind()); err != nil || c.JSON {
 		return err
 	}

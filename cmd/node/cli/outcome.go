@@ -143,10 +143,13 @@ func (c *cancelCommand) change(ctx context.Context, std streams, _ nodev1.AdminS
 	}
 	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	c.doubtTenant(ctx, std, cl, c.Kind, true) // first, because a cancellation is stored in the entity
+	c.doubtNamedTenant(ctx, std, cl, c.Kind, true) // first, because a cancellation is stored in the entity
 	res, err := c.ask(ctx, call)
 	if err != nil {
 		return nil, err
+	}
+	if res.Outcome == nil && res.Rejected == nil {
+		c.noteAssumedTenant(ctx, c.cluster.Tenant)
 	}
 	return printKey(std, types, res)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -43,6 +44,9 @@ func (c *projectionsStatusCommand) Run(ctx context.Context, std streams, cl *cli
 		}
 		all = append(all, catalogjson.ProjectionOf(p))
 		healthy = healthy && p.GetState() != writv1.Projection_STUCK && p.GetState() != writv1.Projection_INCOMPLETE
+	}
+	if len(all) > 0 && !slices.ContainsFunc(all, func(p catalogjson.Projection) bool { return p.Entities > 0 }) {
+		c.noteAssumedTenant(ctx, c.cluster.Tenant)
 	}
 	if c.JSON {
 		err = printJSON(std.out, map[string][]catalogjson.Projection{"projections": all})

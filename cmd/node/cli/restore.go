@@ -13,6 +13,7 @@ import (
 	"writ/actors/client"
 	"writ/cmd/node/node"
 	"writ/internal/base/lineage"
+	"writ/internal/base/problem"
 	"writ/internal/kinds/saga"
 	"writ/internal/services/backup"
 	"writ/internal/services/backup/restore"
@@ -200,16 +201,36 @@ func (c *clusterResumeCommand) preview(ctx context.Context, std streams, req *no
 	return res, nil
 }
 
+// warnOfHeldSagas warns if sagas are held, or if it cannot tell.
 func warnOfHeldSagas(ctx context.Context, std streams, admin nodev1.AdminServiceClient) {
-	// The token may not allow this, and the list of problems has the held sagas too.
-	held, _ := adminclient.Sagas(ctx, admin, &nodev1.ListSagasRequest{States: []string{saga.Held}, Count: true})
+	const manual = "docs/operate/sagas.md#release-sagas-after-a-restore"
+	held, err := adminclient.Sagas(ctx, admin, &nodev1.ListSagasRequest{States: []string{saga.Held}, Count: true})
 	var n uint64
 	for _, c := range held.GetCounts() {
 		n += c.GetCount()
 	}
-	if n > 0 {
-		fmt.Fprintf(std.err, "warning: %s held until you decide: see docs/operate/sagas.md#release-sagas-after-a-restore\n", number(n, "saga is", "sagas are"))
+	if err != nil {
+		n = reportedHeldSagas(ctx, admin)
 	}
+	switch {
+	case n > 0:
+		fmt.Fprintf(std.err, "warning: %s held until you decide: see %s\n", number(n, "saga is", "sagas are"), manual)
+	case err != nil:
+		fmt.Fprintf(std.err, "warning: held sagas were not counted (%s): if \"writ cluster status\" lists some in a minute, see %s\n",
+			oneLine(adminclient.Readable(err).Error()), manual)
+	}
+}
+
+// reportedHeldSagas returns the number of held sagas in the cluster's problems, which every operator may read. The nodes
+// count them in the background, so 0 does not prove that there are none.
+func reportedHeldSagas(ctx context.Context, admin nodev1.AdminServiceClient) (n uint64) {
+	s, _ := admin.Status(ctx, &nodev1.StatusRequest{Links: true}) // the caller says that they were not counted
+	for _, p := range s.GetProblems() {
+		if p.GetCode() == problem.SagasHeld {
+			n += p.GetCount()
+		}
+	}
+	return n
 }
 
 func heldTimers(waitingFor string) string {

@@ -83,6 +83,9 @@ func (f *sagaFilter) first(ctx context.Context, std streams, admin nodev1.AdminS
 		req.Limit = limit + 1
 	}
 	found, err := f.find(ctx, admin, req)
+	if err == nil && len(found.GetSagas()) == 0 {
+		f.noteEntityTenant(ctx, string(f.Tenant), string(f.Entity))
+	}
 	if err != nil || limit == 0 || len(found.GetSagas()) <= int(limit) {
 		return found.GetSagas(), err
 	}
@@ -133,6 +136,9 @@ func (c *sagasCountCommand) Run(ctx context.Context, std streams, admin nodev1.A
 	found, err := c.find(ctx, admin, &nodev1.ListSagasRequest{States: saga.OpenStates(), Count: true})
 	if err != nil {
 		return err
+	}
+	if len(found.GetCounts()) == 0 {
+		c.noteEntityTenant(ctx, string(c.Tenant), string(c.Entity))
 	}
 	table := newTable(std.out)
 	if !c.JSON {

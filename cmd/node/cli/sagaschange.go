@@ -69,6 +69,7 @@ func (c *sagaChange) selected(ctx context.Context, admin nodev1.AdminServiceClie
 	}
 	list := slices.DeleteFunc(found.GetSagas(), func(s *nodev1.SagaInfo) bool { return !saga.IsOpen(s.GetSaga()) })
 	if err == nil && named && len(list) == 0 {
+		c.noteEntityTenant(ctx, string(c.Tenant), string(c.Entity))
 		err = errors.New(`no open saga matches: "writ sagas show" with the same filter shows those that have ended`)
 	}
 	return list, err

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"writ/actors/client"
+	"writ/internal/api/auth"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/export"
 	_ "writ/proto/writ/account/v1" // link in the example's types, so the CLI need not ask a node for them
@@ -92,9 +93,42 @@ func (t *tenantTarget) ProvideCluster(std streams) (*adminclient.Cluster, error)
 	return c, err
 }
 
-// doubtTenant warns if a result is empty and --tenant may be misspelled. That is no error, because a tenant
-// exists as soon as it is named.
+// noteAssumedTenant says in which tenant a subcommand has found nothing, unless the user has named that tenant. An
+// operator's token often belongs to another tenant than the data.
+func (t *target) noteAssumedTenant(ctx context.Context, named string) {
+	switch out := t.cluster.Notices; {
+	case named != "":
+	case t.cluster.Token == "":
+		fmt.Fprintf(out, "note: assumed tenant %q; name another with --tenant\n", auth.DefaultTenant)
+	default:
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), adminclient.ConnectTimeout) // the result may have used up its time
+		defer cancel()
+		if own, err := t.cluster.TenantOr(ctx, ""); err == nil {
+			fmt.Fprintf(out, "note: assumed tenant %q, the token's own; name another with --tenant\n", own)
+		} else {
+			fmt.Fprintln(out, "note: assumed the token's own tenant; name another with --tenant")
+		}
+	}
+}
+
+// noteEntityTenant is [target.noteAssumedTenant] for filters, which cover all tenants unless they name an entity.
+func (t *target) noteEntityTenant(ctx context.Context, named, entity string) {
+	if entity != "" {
+		t.noteAssumedTenant(ctx, named)
+	}
+}
+
+// doubtTenant points out the tenant if a result is empty: the one that was assumed, or a --tenant that may be misspelled.
 func (t *tenantTarget) doubtTenant(ctx context.Context, std streams, cl *client.Client, kind string, empty bool) {
+	t.doubtNamedTenant(ctx, std, cl, kind, empty)
+	if empty {
+		t.noteAssumedTenant(ctx, t.cluster.Tenant)
+	}
+}
+
+// doubtNamedTenant warns if a result is empty and --tenant may be misspelled. That is no error, because a tenant
+// exists as soon as it is named.
+func (t *tenantTarget) doubtNamedTenant(ctx context.Context, std streams, cl *client.Client, kind string, empty bool) {
 	t.cluster.Answered()
 	if t.Tenant == nil || !empty {
 		return
@@ -108,13 +142,22 @@ func (t *tenantTarget) doubtTenant(ctx context.Context, std streams, cl *client.
 
 // strictTenant is the flag of the subcommands that work on all of a tenant's entities.
 type strictTenant struct {
-	Strict bool `help:"Fail instead of warning if --tenant has no entities to work on."`
+	Strict bool `help:"Fail instead of warning if --tenant, or else the token's tenant, has no entities to work on."`
 }
 
-// checkTenant warns if a tenant was named that has no entities of the kinds. With --strict, that is an error.
+// checkTenant warns if the named tenant, or else the token's, has no entities of the kinds. With --strict, that is an
+// error. A cluster without tokens has only its default tenant to assume, so that is not checked.
 func (s strictTenant) checkTenant(ctx context.Context, std streams, cluster *adminclient.Cluster, kinds ...string) error {
-	if cluster.Tenant == "" {
-		return nil
+	tenant, advice := cluster.Tenant, `check its name with "writ tenants"`
+	if tenant == "" {
+		if cluster.Token == "" {
+			return nil
+		}
+		who, err := askSecurity(ctx, cluster, &nodev1.WhoAmIRequest{}, nodev1.SecurityServiceClient.WhoAmI)
+		if err != nil || who.GetOpen() {
+			return err
+		}
+		tenant, advice = who.GetTenant(), `it is the token's own; give --tenant with one that "writ tenants" lists`
 	}
 	cl, err := cluster.Client()
 	if err != nil {
@@ -131,7 +174,7 @@ func (s strictTenant) checkTenant(ctx context.Context, std streams, cluster *adm
 	if len(kinds) == 1 {
 		which = " of kind " + oneLine(kinds[0])
 	}
-	err = fmt.Errorf(`tenant %q has no entities%s: check its name with "writ tenants"`, cluster.Tenant, which)
+	err = fmt.Errorf("tenant %q has no entities%s: %s", tenant, which, advice)
 	if s.Strict {
 		return err
 	}

@@ -83,6 +83,7 @@ func (c *timersListCommand) Run(ctx context.Context, std streams, admin nodev1.A
 		return err
 	}
 	if !found {
+		c.noteEntityTenant(ctx, c.Tenant, c.Entity)
 		if err := adminclient.CheckKinds(ctx, admin, req.GetKind()); err != nil {
 			return err
 		}

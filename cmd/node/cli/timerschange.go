@@ -74,6 +74,9 @@ func (c *timerChange) apply(ctx context.Context, std streams, admin nodev1.Admin
 		return err
 	})
 	if len(changed) == 0 {
+		if err == nil {
+			c.noteEntityTenant(ctx, list.Tenant, list.Entity)
+		}
 		if err == nil && !req.GetParkedOnly() {
 			err = fmt.Errorf(`%s has no timer %q: see "writ timers list --entity"`, oneLine(list.Entity), name)
 		}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"writ/actors/client"
@@ -39,6 +40,8 @@ type AuditReport struct {
 	Unreachable []string `json:"unreachable,omitempty"`
 	// Background has the latest results of each shard's background auditor. Only --deep sets it.
 	Background []BackgroundAudit `json:"background,omitempty"`
+	// WaitRefused is set if the audit has not waited for events in flight, because the token may not list lanes.
+	WaitRefused bool `json:"-"`
 }
 
 // Totals counts the events of all lanes, including removed ones.
@@ -96,7 +99,7 @@ func AuditWithProgress(
 	ctx context.Context, admin nodev1.AdminServiceClient, wait time.Duration, progress func(step string, done float64, total int),
 ) (*AuditReport, error) {
 	// The audit is correct while events are in flight, so go on even if the token may not list lanes.
-	_ = AwaitDelivery(ctx, admin, wait)
+	waitRefused := status.Code(AwaitDelivery(ctx, admin, wait)) == codes.PermissionDenied
 	p := &patience{limit: wait}
 	totals, err := patiently(ctx, p, admin, countEvents)
 	if err != nil {
@@ -107,7 +110,7 @@ func AuditWithProgress(
 	if err != nil {
 		return nil, err
 	}
-	r := &AuditReport{ReplicasEqual: true}
+	r := &AuditReport{ReplicasEqual: true, WaitRefused: waitRefused}
 	marks, skips := map[string]uint64{}, map[string]uint64{}
 	shards, err := ShardMap(ctx, admin)
 	if err != nil {

@@ -25,6 +25,8 @@ type arrivals struct {
 	// denied caches the error with which the cluster has refused to show lanes to the caller, so that no
 	// further requests are made.
 	denied atomic.Pointer[error]
+	// guessed is set once a wait has lasted a fixed time, because its lane could not be checked.
+	guessed atomic.Bool
 }
 
 const (
@@ -67,6 +69,7 @@ func (a *arrivals) await(ctx context.Context, from, to [2]string) bool {
 		case code == codes.PermissionDenied, code == codes.Unauthenticated, code == codes.Unimplemented:
 			// The token may not view lanes, or the node does not support that. Wait for a fixed time instead
 			// of checking.
+			a.guessed.Store(true)
 			return pause.For(ctx, arrivalsGrace)
 		}
 	}

@@ -212,6 +212,9 @@ func (r *fileRun) send(whole context.Context, cl *client.Client) error {
 		cutOff = cutOff[:0]
 	}
 	m.End()
+	if s.arrivals.guessed.Load() {
+		fmt.Fprintf(r.Log, "note: lines waited %v for the events of earlier lines, without a check that those had arrived: that needs the permission \"view\"\n", arrivalsGrace)
+	}
 	r.printResendDeadline(ctx)
 	switch {
 	case whole.Err() != nil:

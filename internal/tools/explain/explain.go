@@ -74,6 +74,7 @@ func Gather(ctx context.Context, admin nodev1.AdminServiceClient, q Question) (*
 	}
 	first.Sagas = x.sagas
 	found := &Explanation{Trace: first, findings: x.found.details}
+	found.Empty = seen.GetEntity() == nil || q.Key != "" && seen.GetKey() == nil && seen.GetPending() == nil
 	found.suspect(ref)
 	for _, call := range seen.GetLedger().GetPending() {
 		found.suspect(&recordv1.Ref{Tenant: ref.GetTenant(), Kind: call.GetSourceKind(), Id: call.GetSourceId()})

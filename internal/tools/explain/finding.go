@@ -15,6 +15,8 @@ import (
 // Explanation is all that [Gather] has found.
 type Explanation struct {
 	Trace *Hop
+	// Empty is set if nothing is stored about the entity, or about the key in question.
+	Empty bool
 	// Failures is set by [Explanation.AddFailures].
 	Failures []*nodev1.CodeFailure
 	findings []*finding
