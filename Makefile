@@ -48,7 +48,7 @@ all: build lint test ## Build, lint and test
 
 .PHONY: build
 build: ## Build the static binary dist/writ, also under its former name dist/node
-	@[ -e dist/writ ] || echo 'Building Writ. The first time this takes a minute or two.'
+	@[ -e dist/writ ] || echo 'Building Writ. The first time this takes a few minutes.'
 	go build -ldflags '$(ldflags)' -o dist/ ./cmd/node ./examples/transfers
 	@ln -f dist/node dist/writ
 
@@ -165,14 +165,22 @@ fmt: tools-lint ## Format the Go code
 	bin/golangci-lint fmt
 
 # The linter's cache holds absolute paths, so clones cannot share it.
-export GOLANGCI_LINT_CACHE := $(CURDIR)/dist/lint-cache
+export GOLANGCI_LINT_CACHE := $(CURDIR)/bin/.lint-cache
 
 .PHONY: lint
-lint: tools-lint ## Lint, and check the imports between layers
+lint: tools-lint ## Lint the main module, and check the imports between layers
 	bin/golangci-lint config verify
 	bin/golangci-lint run --allow-parallel-runners
 	go test -vet=off -count=1 ./test/style
-	for module in test/{compat,ship,console,bench/peers} examples/vendors; do (cd $$module && '$(CURDIR)/bin/golangci-lint' run --allow-parallel-runners); done
+
+# Each side module has a stage of its own, because together they import more code than the node.
+side-modules := test/compat test/ship test/console test/bench/peers examples/vendors
+side-lints   := $(addprefix lint-,$(notdir $(side-modules)))
+
+.PHONY: lint-modules $(side-lints)
+lint-modules: $(side-lints) ## Lint the side modules; lint-peers, lint-ship and so on lint one of them
+$(side-lints): lint-%: tools-lint
+	cd $(filter %/$*,$(side-modules)) && '$(CURDIR)/bin/golangci-lint' run --allow-parallel-runners
 
 .PHONY: lint-sdk
 lint-sdk: ## Lint and type-check the clients for Python and TypeScript
@@ -474,7 +482,7 @@ soak-short: build ## Three minutes of load on a million entities in a 512 MiB co
 # - pages and projects run commands with their default timeouts.
 # - console: Chromium cancels its requests whenever Docker adds or removes a network interface.
 static-stages := -check-generate -compat -chart -lint-sdk -docs -lint
-mixed-stages  := test-typescript test-next test-peers -power-cuts -sim test-release chaos-quick -combined faults compose
+mixed-stages  := test-typescript test-next test-peers -power-cuts -sim test-release chaos-quick -combined faults compose $(addprefix -,$(side-lints))
 final-stages  := +pages +projects +console +race
 ci-stages     := $(static-stages) +test-rest $(mixed-stages) +test-slow $(final-stages)
 
