@@ -31,7 +31,7 @@ func TestPages(t *testing.T) {
 		if err != nil {
 			t.Errorf("%s: %v", path, err)
 		}
-		if len(blocks) == 0 || path == afterReadme {
+		if len(blocks) == 0 || path == afterQuickStart {
 			return
 		}
 		t.Run(strings.TrimSuffix(filepath.Base(strings.TrimSuffix(path, "/README.md")), ".md"), func(t *testing.T) {
@@ -44,11 +44,11 @@ func TestPages(t *testing.T) {
 			switch path {
 			case tutorial:
 				r.block(t, pages.Block{Text: afterTutorial})
-			case "README.md":
-				r.page = afterReadme
+			case quickStart:
+				r.page = afterQuickStart
 				t.Run("grow", func(t *testing.T) {
 					needContainers(t)
-					r.follow(t, blocksOf(t, afterReadme))
+					r.follow(t, blocksOf(t, afterQuickStart))
 				})
 			}
 		})
@@ -56,9 +56,10 @@ func TestPages(t *testing.T) {
 }
 
 const (
-	tutorial = "docs/start/tutorial.md"
-	// afterReadme starts containers in the clone of README.md.
-	afterReadme = "docs/start/grow.md"
+	tutorial   = "docs/start/tutorial.md"
+	quickStart = "docs/start/quick.md"
+	// afterQuickStart starts containers in the clone of the quick start.
+	afterQuickStart = "docs/start/grow.md"
 )
 
 func blocksOf(t *testing.T, page string) []pages.Block {
@@ -106,9 +107,8 @@ type server struct {
 // prepare gives the reader what the page takes for granted.
 func (r *reader) prepare(t *testing.T, blocks []pages.Block) {
 	t.Helper()
-	readme := r.page == "README.md"
 	switch {
-	case readme:
+	case r.page == quickStart:
 		// Containers listen in the network of the test's own machine, so all else does, too:
 		// its ports 7400 to 7423 must be free.
 		r.clone(t, place{})
@@ -151,7 +151,7 @@ func (r *reader) startCluster(t *testing.T) {
 	}
 }
 
-// deposit is what README has its reader send first.
+// deposit is what the quick start has its reader send first.
 const deposit = `writ submit --kind account --id alice --key order-1 --command Deposit --data '{"amount_minor": 500, "currency": "EUR"}'
 `
 
