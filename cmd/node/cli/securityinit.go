@@ -19,13 +19,16 @@ const (
 	composeCredentials = "writ-credentials"
 )
 
+// nodeArguments has a type of its own, because the parser reads a []string as one list with commas.
+type nodeArguments []string
+
 // securityInitCommand creates credentials. It needs no cluster.
 type securityInitCommand struct {
-	Nodes  []string `arg:"" name:"node" sep:"none" help:"A node's name, as NAME or NAME=ADDRESS,ADDRESS. Its certificate is valid for its name, for these host names and IP addresses, and for loopback."`
-	Dir    string   `default:"writ-credentials" help:"Directory of the credentials. If it has some, only the nodes' certificates are added."`
-	Tenant string   `help:"Tenant of the tokens. Default: default, which has all data from before a cluster had tokens."`
-	Renew  bool     `help:"Replace the nodes' certificates and their keys. A node without addresses keeps those that it has."`
-	JSON   bool     `name:"json" help:"Print one JSON object."`
+	Nodes  nodeArguments `arg:"" name:"node" help:"A node's name, as NAME or NAME=ADDRESS,ADDRESS. Its certificate is valid for its name, for these host names and IP addresses, and for loopback."`
+	Dir    string        `default:"writ-credentials" help:"Directory of the credentials. If it has some, only the nodes' certificates are added."`
+	Tenant string        `help:"Tenant of the tokens. Default: default, which has all data from before a cluster had tokens."`
+	Renew  bool          `help:"Replace the nodes' certificates and their keys. A node without addresses keeps those that it has."`
+	JSON   bool          `name:"json" help:"Print one JSON object."`
 }
 
 // Run implements the subcommand.
