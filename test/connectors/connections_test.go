@@ -89,8 +89,10 @@ func TestIdleConnectionIsClosed(t *testing.T) {
 			defer func() { _ = conn.Close() }()
 			_, _ = conn.Read(make([]byte, 1))
 			_, _ = io.WriteString(conn, "HTTP/1.1 204 OK\r\n\r\n")
-			_ = conn.SetDeadline(time.Now().Add(20 * time.Second))
+			_ = conn.SetDeadline(time.Now().Add(5 * time.Second))
+			answered := time.Now()
 			_, err = io.Copy(io.Discard, conn)
+			wait.AtMost(t, "closing an idle connection without TLS", time.Since(answered), time.Second)
 		}
 		closed <- err
 	}()
