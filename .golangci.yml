@@ -158,8 +158,8 @@ linters:
           deny: [{pkg: github.com/twmb/franz-go, desc: only connectors/kafka}]
         postgres-in-its-connector:
           list-mode: lax
-          files: [$all, "!$test", "!**/connectors/postgres/*.go", "!**/internal/tools/mirror/*.go", "!**/test/**"]
-          deny: [{pkg: github.com/jackc/pgx, desc: only connectors/postgres and internal/tools/mirror}]
+          files: [$all, "!$test", "!**/connectors/postgres/*.go", "!**/internal/tools/mirror/*.go", "!**/internal/base/util/pgdial/*.go", "!**/test/**"]
+          deny: [{pkg: github.com/jackc/pgx, desc: "only connectors/postgres, internal/tools/mirror and their dialer"}]
         aws-in-awsauth:
           list-mode: lax
           files: [$all, "!**/internal/base/util/awsauth/*.go"]

@@ -3,7 +3,6 @@ package connectors
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"encoding"
 	"encoding/json"
 	"errors"
@@ -153,7 +152,7 @@ func (a Address) Host() string {
 // Dial connects to the address. It uses TLS if useTLS is true.
 func (a Address) Dial(ctx context.Context, useTLS bool) (net.Conn, error) {
 	if useTLS {
-		return new(tls.Dialer).DialContext(ctx, "tcp", string(a))
+		return socket.DialTLS(ctx, string(a), nil)
 	}
 	return socket.Dial(ctx, string(a))
 }
@@ -167,7 +166,7 @@ func (a Address) DialWith(ctx context.Context, secure bool, certificates Certifi
 	if err != nil {
 		return nil, err
 	}
-	return (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", string(a))
+	return socket.DialTLS(ctx, string(a), config)
 }
 
 // OneOf checks that a setting has one of the allowed values.

@@ -22,9 +22,11 @@ const (
 	// attempt on it ends.
 	silentFor = 500 * time.Millisecond
 
+	// connectWait is how long calls wait for a new connection, or for the first lookup. Both then continue without them.
+	connectWait = time.Second
+
 	pingEvery      = 10 * time.Second
 	pingTimeout    = 3 * time.Second
-	dialTimeout    = time.Second
 	minRedialDelay = 50 * time.Millisecond
 	maxRedialDelay = time.Second
 	headerBytes    = 16 << 10
@@ -58,17 +60,17 @@ type endpoint struct {
 	connected atomic.Bool
 }
 
-// newEndpoint creates a connection to one node. If the address resolves to several nodes, nth selects which.
-func newEndpoint(address string, nth int, cfg Config, fence *epochFence) (*endpoint, error) {
-	monitor := dial.NewMonitor(address)
-	connect := cfg.Dial
-	if connect == nil {
-		connect = dial.Nth(nth)
+// newEndpoint creates a connection to one node. It dials with connect, unless Config.Dial is set.
+func newEndpoint(address string, connect dial.Func, cfg Config, fence *epochFence) (*endpoint, error) {
+	monitor, patience := dial.NewMonitor(address), &dial.Patience{Wait: connectWait}
+	if cfg.Dial != nil {
+		connect = cfg.Dial
 	}
-	conn, err := grpc.NewClient("passthrough:///"+address, append(fence.dialOptions(), // the dialer resolves names, at each dial
+	redial := backoff.Config{BaseDelay: minRedialDelay, Multiplier: 1.6, Jitter: 0.2, MaxDelay: maxRedialDelay}
+	conn, err := grpc.NewClient("passthrough:///"+address, append(append(fence.dialOptions(), patience.Options(redial)...), // the dialer resolves names, at each dial
 		monitor.Credentials(cfg.TLS, cfg.GetTLS),
-		monitor.Dialer(connect), // bypasses proxies that the environment configures
-		grpc.WithDisableRetry(), // only the client's own retry loop knows which retries are safe
+		monitor.Dialer(patience.Dialer(connect, pingTimeout)), // bypasses proxies that the environment configures
+		grpc.WithDisableRetry(),                               // only the client's own retry loop knows which retries are safe
 		grpc.WithDisableServiceConfig(),
 		dial.RecordSent(),
 		grpc.WithMaxHeaderListSize(headerBytes),
@@ -76,10 +78,6 @@ func newEndpoint(address string, nth int, cfg Config, fence *epochFence) (*endpo
 		grpc.WithStaticConnWindowSize(connectionWindow),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(cfg.MessageMax), grpc.MaxCallSendMsgSize(cfg.MessageMax)),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingEvery, Timeout: pingTimeout}),
-		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           backoff.Config{BaseDelay: minRedialDelay, Multiplier: 1.6, Jitter: 0.2, MaxDelay: maxRedialDelay},
-			MinConnectTimeout: dialTimeout,
-		}),
 	)...)
 	if err != nil {
 		return nil, err

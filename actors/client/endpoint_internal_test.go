@@ -11,6 +11,8 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
+
+	"writ/internal/base/platform/socket"
 )
 
 // TestEndedConnection: calls go past a node whose connection has ended, without an
@@ -51,7 +53,7 @@ func TestConnectionThatEndsUnused(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	address, stop := listen(t, "127.0.0.1:0")
-	e, err := newEndpoint(address, 0, Config{}.withDefaults(), &epochFence{})
+	e, err := newEndpoint(address, socket.Dial, Config{}.withDefaults(), &epochFence{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,16 +17,18 @@ import (
 type nodes struct {
 	cfg     Config
 	current atomic.Pointer[[]*endpoint]
-	first   sync.Once // resolves the names before the first call
+	names   dial.Names
+	first   func() <-chan struct{} // begins the first resolution, and returns when to stop waiting for it
 	// routes holds the latest list of shard leaders that any node has sent. It is reset to nil when an
 	// attempt at a call fails, because the list may be out of date.
 	routes atomic.Pointer[writv1.Routes]
 	fence  epochFence
 
-	mu       sync.Mutex
-	count    map[string]int // endpoints of each address
-	resolved time.Time      // when the names were last resolved
-	closed   bool
+	mu        sync.Mutex
+	count     map[string]int // endpoints of each address
+	resolved  time.Time      // when the names were last resolved
+	resolving bool
+	closed    bool
 }
 
 // resolveInterval is the minimum time between two resolutions of the host names.
@@ -41,6 +43,11 @@ func (n *nodes) all() []*endpoint {
 
 func (n *nodes) open(cfg Config) error {
 	n.cfg, n.count = cfg, map[string]int{}
+	n.first = sync.OnceValue(func() <-chan struct{} {
+		waiting, stop := context.WithTimeout(context.Background(), connectWait)
+		n.resolve(stop)
+		return waiting.Done()
+	})
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, address := range cfg.Addresses {
@@ -56,7 +63,7 @@ func (n *nodes) open(cfg Config) error {
 func (n *nodes) grow(address string, to int) error {
 	all := append([]*endpoint(nil), n.all()...)
 	for ; n.count[address] < to; n.count[address]++ {
-		e, err := newEndpoint(address, n.count[address], n.cfg, &n.fence)
+		e, err := newEndpoint(address, n.names.Nth(n.count[address]), n.cfg, &n.fence)
 		if err != nil {
 			return fmt.Errorf("address %q: %w", address, err)
 		}
@@ -67,23 +74,42 @@ func (n *nodes) grow(address string, to int) error {
 	return nil
 }
 
-func (n *nodes) begin(ctx context.Context) { n.first.Do(func() { n.resolve(ctx) }) }
+// begin lets the first calls wait briefly for the host names, so that they spread over all nodes.
+func (n *nodes) begin(ctx context.Context) {
+	resolved := n.first()
+	select {
+	case <-resolved: // without a lock
+		return
+	default:
+	}
+	select {
+	case <-resolved:
+	case <-ctx.Done():
+	}
+}
 
-// resolve looks up the host names. It runs again when a node fails, because nodes may have been added.
-func (n *nodes) resolve(ctx context.Context) {
+// resolve looks up the host names in the background, and then calls done. It runs again when a node fails, because nodes
+// may have been added.
+func (n *nodes) resolve(done func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.closed || !n.resolved.IsZero() && time.Since(n.resolved) < resolveInterval {
+	if n.closed || n.resolving || !n.resolved.IsZero() && time.Since(n.resolved) < resolveInterval {
+		done()
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
-	defer cancel()
-	for _, address := range n.cfg.Addresses {
-		// Ignore the error. grow fails only for an invalid address, and open has already validated the
-		// addresses.
-		_ = n.grow(address, dial.Count(ctx, address))
-	}
-	n.resolved = time.Now()
+	n.resolving = true
+	go func() {
+		defer done()
+		counts := n.names.Counts(context.Background(), n.cfg.Addresses)
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.resolving, n.resolved = false, time.Now()
+		for i, address := range n.cfg.Addresses {
+			if !n.closed {
+				_ = n.grow(address, counts[i]) // it fails only for an invalid address, which open has refused
+			}
+		}
+	}()
 }
 
 func (n *nodes) close() error {

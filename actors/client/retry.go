@@ -127,7 +127,7 @@ func (k *call) run(ctx context.Context) error {
 		if v.nodeFailing {
 			v.wasReachable = v.unknown || node.connected.Load()
 			node.markFailed(time.Now())
-			k.client.nodes.resolve(ctx)
+			k.client.nodes.resolve(func() {})
 		}
 		if a.info {
 			k.lastFromWrit = a.err

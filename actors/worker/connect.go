@@ -31,7 +31,8 @@ import (
 
 const (
 	firstPause, maxPause = 50 * time.Millisecond, time.Second
-	connectTimeout       = 5 * time.Second
+	// connectPatience is how long a node may take to accept a worker before another attempt joins the first.
+	connectPatience = 5 * time.Second
 	// superviseInterval is how often a worker checks its readiness, and looks for nodes that it has not reached.
 	superviseInterval = 100 * time.Millisecond
 	// maxSearchPause limits the pause between two searches for such nodes behind a load balancer, and
@@ -52,6 +53,7 @@ type worker struct {
 	// life outlasts the stop for as long as the worker needs its connections.
 	life    context.Context //nolint:containedctx // all loops share it
 	seeds   []url.URL
+	names   socket.Resolver
 	loops   *sync.WaitGroup
 	stuck   chan struct{}
 	stop    context.CancelFunc
@@ -301,13 +303,12 @@ func (l *link) run(ctx context.Context) error {
 		}
 	}()
 	l.leaving = ctx.Err() != nil
-	in, err := l.connect(l.worker.life)
-	if l.conn != nil {
-		defer func() { _ = l.conn.Close() }()
-	}
+	upgraded, err := socket.Hedge(socket.WithResolver(l.worker.life, &l.worker.names), connectPatience, l.connect)
 	if err != nil {
 		return err
 	}
+	l.conn = upgraded.Conn
+	defer func() { _ = l.conn.Close() }()
 	l.reportDue, l.ended = make(chan struct{}, 1), make(chan struct{})
 	defer close(l.ended)
 	defer l.worker.calls.attach(l)()
@@ -315,7 +316,7 @@ func (l *link) run(ctx context.Context) error {
 	for err == nil {
 		_ = l.conn.SetReadDeadline(time.Now().Add(workerproto.SilenceTimeout))
 		var f *workerproto.Frame
-		if f, err = workerproto.Read(in, func() int { return workerproto.MaxFrame }); err != nil {
+		if f, err = workerproto.Read(upgraded.in, func() int { return workerproto.MaxFrame }); err != nil {
 			break
 		}
 		l.worker.calls.committed(l, f.Done)
@@ -382,14 +383,20 @@ func (l *link) post(f *workerproto.Frame) {
 	}
 }
 
-func (l *link) connect(ctx context.Context) (*bufio.Reader, error) {
+// upgradedConn is a connection on which a node has accepted the worker.
+type upgradedConn struct {
+	net.Conn
+	in *bufio.Reader
+}
+
+// connect makes one attempt to reach the node. Each begins with another address of its name.
+func (l *link) connect(ctx context.Context, attempt int) (*upgradedConn, error) {
 	w := l.worker
-	conn, err := socket.DialTimeout(ctx, l.url.Host, connectTimeout)
+	raw, err := socket.DialFrom(ctx, l.url.Host, attempt)
 	if err != nil {
 		return nil, err
 	}
-	conn = resumingConn{conn}
-	l.conn = conn
+	c := &upgradedConn{Conn: resumingConn{raw}}
 	if l.url.Scheme == "https" {
 		config := w.cfg.TLS
 		if w.cfg.GetTLS != nil {
@@ -397,9 +404,14 @@ func (l *link) connect(ctx context.Context) (*bufio.Reader, error) {
 		}
 		config = cmp.Or(config, &tls.Config{MinVersion: tls.VersionTLS12}).Clone()
 		config.ServerName, config.NextProtos = cmp.Or(config.ServerName, l.serverName, l.url.Hostname()), []string{"http/1.1"}
-		l.conn = tls.Client(conn, config)
+		c.Conn = tls.Client(c.Conn, config)
 	}
-	_ = l.conn.SetDeadline(time.Now().Add(connectTimeout))
+	c.in = bufio.NewReaderSize(c.Conn, 32<<10)
+	return c, socket.Handshake(ctx, raw, func() error { return l.upgrade(c) })
+}
+
+func (l *link) upgrade(c *upgradedConn) error {
+	w := l.worker
 	query := url.Values{"app": {w.app}, "manifest": {w.hash}, "name": {w.cfg.Name}, "functions": {"1"}, "types": {"1"}, "takeovers": {"1"}, "reports": {"1"}}
 	query.Set("library_version", libraryVersion)
 	if l.leaving {
@@ -415,20 +427,19 @@ func (l *link) connect(ctx context.Context) (*bufio.Reader, error) {
 	if w.cfg.Token != "" {
 		req.Header.Set("Authorization", "Bearer "+w.cfg.Token)
 	}
-	if err := req.Write(l.conn); err != nil {
-		return nil, err
+	if err := req.Write(c.Conn); err != nil {
+		return err
 	}
-	in := bufio.NewReaderSize(l.conn, 32<<10)
-	res, err := http.ReadResponse(in, req)
+	res, err := http.ReadResponse(c.in, req)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer res.Body.Close()
 	if res.StatusCode != http.StatusSwitchingProtocols {
 		body, _ := io.ReadAll(io.LimitReader(res.Body, 2<<10))
-		return nil, fmt.Errorf("the node refused the worker with status %d: %s", res.StatusCode, body)
+		return fmt.Errorf("the node refused the worker with status %d: %s", res.StatusCode, body)
 	}
-	return in, nil
+	return nil
 }
 
 func (l *link) send(kind workerproto.FrameType) error {

@@ -9,12 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"writ/internal/base/platform/socket"
 	"writ/internal/base/util/httponce"
 	"writ/internal/base/workerproto"
 )
-
-// httpConnectTimeout limits the wait for a connection. It must end before the sink's timeout, which puts a call in doubt.
-const httpConnectTimeout = 10 * time.Second
 
 // SendHTTP is client.Do for a sink function. If no connection was made, the request has certainly had no effect, and
 // the error is that of [NoConnection]: return it, and the call can still expire at its deadline. Any other error leaves
@@ -24,11 +22,14 @@ const httpConnectTimeout = 10 * time.Second
 // instead of turning a request into a GET after a 301, and passes no credentials on to an unrelated host. Once it has
 // followed a 302 or 303, [NotYet] leaves the outcome unknown. Give the request the function's context, or
 // that applies to all calls that are running.
+//
+// It sends no further requests on a connection that has acknowledged nothing for ten seconds, but leaves it open for
+// those that are waiting.
 func SendHTTP(client *http.Client, request *http.Request) (*http.Response, error) {
 	// The error alone does not tell: after a redirect, the client connects again, and that can fail.
 	var sought, connected atomic.Bool
 	ctx, cancel := context.WithCancelCause(request.Context()) // the response's body needs it until the function ends
-	patience := httpConnectTimeout
+	patience := socket.ConnectTimeout                         // it must end before the sink's timeout, which puts a call in doubt
 	if end, ok := ctx.Deadline(); ok {
 		patience = min(patience, time.Until(end)/2)
 	}

@@ -22,6 +22,7 @@ import (
 	"writ/connectors"
 	"writ/connectors/internal/oauth"
 	"writ/internal/base/format"
+	"writ/internal/base/platform/socket"
 	"writ/internal/base/util/awsauth"
 )
 
@@ -44,7 +45,7 @@ const (
 	saslOAuth = "OAUTHBEARER"
 )
 
-const dialTimeout = 10 * time.Second
+const dialTimeout = socket.ConnectTimeout
 
 // RFC 7628 defines the form of SASL extensions.
 var extensionName, extensionValue = regexp.MustCompile(`^[A-Za-z]+$`), regexp.MustCompile(`^[ -~]+$`)
@@ -108,7 +109,11 @@ func (c *Cluster) Options(secrets connectors.Secrets) []kgo.Opt {
 		kgo.Dialer(func(ctx context.Context, _, host string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 			defer cancel()
-			return connectors.Address(host).DialWith(ctx, c.TLS, c.Certificates, secrets)
+			conn, err := connectors.Address(host).DialWith(ctx, c.TLS, c.Certificates, secrets)
+			if err != nil {
+				return nil, err
+			}
+			return socket.CloseIfLost(conn, nil), nil
 		}),
 	}
 	if c.SASL != "" {

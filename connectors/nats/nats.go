@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"regexp"
 	"slices"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"writ/connectors"
+	"writ/internal/base/platform/socket"
 )
 
 type publisher struct {
@@ -77,8 +79,12 @@ func (p *publisher) dial() (*nats.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	timeout := socket.ConnectTimeout
+	if len(p.Servers) > 1 { // the library tries them in turn
+		timeout = 10 * time.Second
+	}
 	options := []nats.Option{
-		nats.Name("writ"), nats.NoReconnect(), nats.Timeout(10 * time.Second),
+		nats.Name("writ"), nats.NoReconnect(), nats.Timeout(timeout), nats.SkipHostLookup(), nats.SetCustomDialer(dialer(timeout)),
 		nats.PingInterval(10 * time.Second), nats.FlusherTimeout(10 * time.Second),
 		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}), // without a handler, the library prints errors
 	}
@@ -102,6 +108,18 @@ func (p *publisher) dial() (*nats.Conn, error) {
 		servers = append(servers, string(server))
 	}
 	return nats.Connect(strings.Join(servers, ","), options...)
+}
+
+// dialer connects within a time limit, and races the addresses of a name.
+type dialer time.Duration
+
+// Dial implements nats.CustomDialer.
+func (d dialer) Dial(_, address string) (net.Conn, error) {
+	conn, err := socket.DialTimeout(context.Background(), address, time.Duration(d))
+	if err != nil {
+		return nil, err
+	}
+	return socket.CloseIfLost(conn, nil), nil
 }
 
 // connect returns the shared connection, and opens it if necessary. It dials in a goroutine, because the

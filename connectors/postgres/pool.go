@@ -4,12 +4,12 @@ import (
 	"context"
 	"fmt"
 	"sync"
-	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"writ/connectors"
+	"writ/internal/base/util/pgdial"
 )
 
 // Config parses the connection string in a secret. Its errors do not quote the string.
@@ -22,9 +22,7 @@ func Config(url connectors.Secret, secrets connectors.Secrets) (*pgxpool.Config,
 	if err != nil {
 		return nil, fmt.Errorf("the secret %s is not a valid connection string, or names a file that cannot be read: write postgres://USER:PASSWORD@HOST:5432/DATABASE, with special characters as %%XX", url)
 	}
-	if config.ConnConfig.ConnectTimeout == 0 {
-		config.ConnConfig.ConnectTimeout = 10 * time.Second
-	}
+	pgdial.Configure(&config.ConnConfig.Config)
 	parameters := config.ConnConfig.RuntimeParams
 	parameters["client_encoding"] = "UTF8" // otherwise a Latin-1 database would store the wrong characters
 	if parameters["application_name"] == "" {
@@ -60,6 +58,7 @@ func (d *database) current(url connectors.Secret, secrets connectors.Secrets) (*
 	if err != nil {
 		return nil, err
 	}
+	pgdial.CloseIfLost(&config.ConnConfig.Config, d.reconnect)
 	config.ConnConfig.OnNotice = noteCanceledWait
 	keep := config.ConnConfig.OnPgError
 	config.ConnConfig.OnPgError = func(conn *pgconn.PgConn, e *pgconn.PgError) bool {

@@ -11,6 +11,7 @@ import (
 
 	"writ/connectors"
 	"writ/internal/base/util/pause"
+	"writ/internal/base/util/pgdial"
 )
 
 const (
@@ -136,6 +137,7 @@ func (r *reader) refresh(ctx context.Context, c *cursor) error {
 		// one connection.
 		c.close(ctx)
 	}
+	pgdial.CloseIfLost(&config.ConnConfig.Config, nil)
 	conn, err := pgx.ConnectConfig(ctx, config.ConnConfig)
 	if err != nil {
 		return err

@@ -8,8 +8,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"writ/connectors"
@@ -77,12 +79,15 @@ type adder struct {
 	connectors.Certificates
 
 	secrets connectors.Secrets
-	idle    chan *conn // the connection pool; a nil element is a free slot for a new connection
+	slots   chan struct{} // has an element for each connection in use
+
+	mu   sync.Mutex
+	idle []*conn // the one that was used last comes last
 }
 
 // Open implements [connectors.Open].
 func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, error) {
-	a := &adder{secrets: secrets, idle: make(chan *conn, maxConnections)}
+	a := &adder{secrets: secrets, slots: make(chan struct{}, maxConnections)}
 	switch err := connectors.Decode(settings, a); {
 	case err != nil:
 		return nil, err
@@ -90,9 +95,6 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 		return nil, errors.New(`"max_length" and "database" may not be negative`)
 	case a.User != "" && a.Password == "":
 		return nil, errors.New(`"user" needs "password"`)
-	}
-	for range maxConnections {
-		a.idle <- nil
 	}
 	return a, a.ValidateTLS(a.TLS, `add "tls": true`)
 }
@@ -133,16 +135,14 @@ func (a *adder) dial(ctx context.Context) (*conn, error) {
 }
 
 func (a *adder) Send(ctx context.Context, events []connectors.Event) []connectors.Result {
-	var c *conn
 	select {
-	case c = <-a.idle:
-		defer func() { a.idle <- c }()
+	case a.slots <- struct{}{}:
+		defer func() { <-a.slots }()
 	case <-ctx.Done():
 		return []connectors.Result{connectors.Trouble.Because("all %d connections are busy", maxConnections)}
 	}
-	if c != nil && time.Since(c.opened) > maxConnAge {
-		_, c = c.Close(), nil
-	}
+	c := a.take()
+	defer func() { a.put(c) }()
 	if c != nil {
 		// Test the connection first. Otherwise, after a restart of Redis, each dead connection in the pool
 		// would cause one failed attempt.
@@ -174,6 +174,33 @@ func (a *adder) Send(ctx context.Context, events []connectors.Event) []connector
 		}
 		return connectors.Unknown.Because("no answer: %v", err)
 	})
+}
+
+// take returns the idle connection that was used last, or nil. It closes those that are too old.
+func (a *adder) take() *conn {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.idle = slices.DeleteFunc(a.idle, func(c *conn) bool {
+		expired := time.Since(c.opened) > maxConnAge
+		if expired {
+			_ = c.Close()
+		}
+		return expired
+	})
+	if len(a.idle) == 0 {
+		return nil
+	}
+	last := a.idle[len(a.idle)-1]
+	a.idle = a.idle[:len(a.idle)-1]
+	return last
+}
+
+func (a *adder) put(c *conn) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if c != nil {
+		a.idle = append(a.idle, c)
+	}
 }
 
 func (a *adder) command(e *connectors.Event) []string {
@@ -210,9 +237,10 @@ func (a *adder) Check(ctx context.Context) error {
 }
 
 func (a *adder) Close() {
-	for len(a.idle) > 0 {
-		if c := <-a.idle; c != nil {
-			_ = c.Close()
-		}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, c := range a.idle {
+		_ = c.Close()
 	}
+	a.idle = nil
 }

@@ -43,6 +43,8 @@ type Config struct {
 	// Eager makes a leader tell its followers of each commit at once. Otherwise they learn of it with the
 	// next entry or heartbeat, which halves the number of messages.
 	Eager bool
+	// Delivers reports whether entries keep arriving at a follower, even if it acknowledges none. It may be nil.
+	Delivers func(sharding.Server) bool
 }
 
 // Output is the work that a Core hands to its driver, which is the caller that does all I/O for it.
@@ -66,6 +68,8 @@ type Output struct {
 	Fetch []Fetch
 	// Answers holds the results of reads, and of proposals whose entries will not appear in Output.Apply.
 	Answers []Answer
+	// Unreached is set if the leader has given way, and lists the voters that its entries do not reach.
+	Unreached []sharding.Server
 }
 
 // Lagging names a follower that needs a snapshot, and the term in which the leader asked to send it one.
@@ -138,6 +142,7 @@ type Core struct {
 	handedOut   uint64   // the last index in an Output.Apply
 
 	election
+	blockage
 	requests
 }
 
@@ -154,6 +159,7 @@ func New(config Config) *Core {
 	stored := config.Stored
 	c := &Core{
 		self: config.Self, eager: config.Eager, servers: []sharding.Server{{}}, vote: stored.Vote, acked: map[uint64]int{},
+		blockage: blockage{delivers: config.Delivers},
 		log:      &storage{outline: stored.log},
 		status:   Status{Role: Role{Term: stored.Vote.Term}, Commit: stored.Snapshot.Index, Applied: stored.Snapshot.Index},
 		election: election{dice: rand.New(rand.NewPCG(config.Seed, 0)), lastContact: map[uint64]int{}},
@@ -453,6 +459,9 @@ func (c *Core) release(held []*pb.Message) {
 }
 
 func (c *Core) send(m *pb.Message) {
+	if c.withholds(m) {
+		return
+	}
 	if (Message{raft: m}).Size() > probeBytes {
 		// Strip large entries from a probe, which is the message with which a leader finds out where a
 		// follower's log ends. Probes are repeated at every heartbeat, and would saturate a slow link.

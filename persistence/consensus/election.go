@@ -78,9 +78,10 @@ func (c *Core) Tick(number uint64) {
 	if c.lastCommit != c.status.Commit {
 		c.lastCommit, c.ticksSinceCommit = c.status.Commit, 0
 	}
+	c.checkProgress(number)
 	if c.status.Leads {
 		c.contact = c.now
-		if number%QuiescentTicks == 0 || !c.rests() {
+		if !c.muted() && (number%QuiescentTicks == 0 || !c.rests()) {
 			c.beat = c.now
 			c.raft.Tick()
 			c.prolongHandOver()

@@ -28,6 +28,7 @@ type world struct {
 	events []event // the next one last
 	nodes  []*node
 	cut    map[[2]string]bool
+	drops  func(Message) bool // may be nil
 	calm   bool
 	rough  int // one in so many delays is long
 	tally  map[string]int
@@ -223,6 +224,9 @@ func (n *node) drive() {
 		n.leaders[status.Term] = n.core
 	}
 	for _, m := range out.Send {
+		if n.drops != nil && n.drops(m) {
+			continue
+		}
 		if held, ok := n.held[m.To]; ok && m.Appends() {
 			delete(n.held, m.To)
 			if merged, ok := held.Merge(m); ok { // otherwise the held message is lost

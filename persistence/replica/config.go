@@ -53,6 +53,8 @@ type Config struct {
 	// Overloaded reports whether this node or a peer has more calls than CPU time. The groups then wait three
 	// to four times as long for a silent peer. It must return quickly, and may be nil.
 	Overloaded func() bool
+	// GaveWay is told why this node has let the others replace it as a leader. It may be nil.
+	GaveWay func(finding string)
 	// Tasks paces scrubs, audits and copies. It defaults to a scheduler of the host's own.
 	Tasks *task.Runner
 	// OnLeadership is called each time this node begins to lead a shard. By then, the shard's previous

@@ -104,7 +104,10 @@ func (g *group) start(at consensus.Snapshot, bootstrap []Server) error {
 	}
 	g.applied.Store(at.Index)
 	g.members.Store(&at.Configuration)
-	g.core = consensus.New(consensus.Config{Self: g.self, Stored: stored, Seed: rand.Uint64(), Eager: g.key.Shard == metaShard})
+	g.core = consensus.New(consensus.Config{
+		Self: g.self, Stored: stored, Seed: rand.Uint64(), Eager: g.key.Shard == metaShard,
+		Delivers: func(to Server) bool { return g.host.transport.Delivers(to, g.key.Shard) },
+	})
 	g.show(g.core.Status(), time.Time{})
 	g.do(func(*consensus.Core) { g.host.loop.groups[g.key.Shard] = g })
 	g.spawn(g.runApplier)

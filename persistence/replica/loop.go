@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"runtime"
 	"slices"
+	"strings"
 	"time"
 
 	"writ/internal/base/fault"
@@ -195,6 +197,9 @@ func (l *loop) finishTurn() {
 		for _, a := range out.Answers {
 			answer(a.Token, nil, a.Err)
 		}
+		if out.Unreached != nil {
+			go l.giveWay(g.key.Shard, out.Unreached)
+		}
 	}
 	clear(l.touched)
 	l.touched = l.touched[:0]
@@ -239,4 +244,26 @@ func (l *loop) write(writes []groupWrite) {
 		}
 	}
 	l.host.rollbackDetector.commit(b, writes)
+}
+
+// giveWay reports that the leader of a shard has given way, and makes the leaders that depend on the same links follow.
+// Each would otherwise keep its next commands waiting for as long.
+func (l *loop) giveWay(shard uint32, unreached []Server) {
+	group := fmt.Sprint("shard ", shard)
+	if shard == metaShard {
+		group = "the meta group"
+	}
+	finding := fmt.Sprintf("it could not commit in %s, because its entries did not reach %s", group, strings.Join(nodesOf(unreached), ", "))
+	l.host.logger.Warn("this node lets the others elect new leaders", slog.String("reason", finding))
+	if tell := l.host.config.GaveWay; tell != nil {
+		tell(finding)
+	}
+	l.post(l.host.ctx, func() { l.stepAll(func(c *consensus.Core) { c.GiveWay(unreached) }) })
+}
+
+func nodesOf(servers []Server) (nodes []string) {
+	for _, s := range servers {
+		nodes = append(nodes, s.Node)
+	}
+	return nodes
 }

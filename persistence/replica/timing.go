@@ -18,7 +18,7 @@ type Timing struct {
 	// RPC is how long a peer may be silent, or take to accept one write of up to 64 KiB, before its
 	// connection is closed.
 	RPC time.Duration
-	// Dial limits connecting and the handshake.
+	// Dial is how long connecting and the handshake may take before another attempt joins them.
 	Dial time.Duration
 	// Stall is how long one write to the log may take. If a write takes longer, this node's replicas are
 	// suspended until it ends.

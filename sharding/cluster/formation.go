@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -186,7 +187,7 @@ func (f *Formation) begin(ctx context.Context, r identityRecord) (bool, error) {
 		return f.join(ctx, r, id)
 	}
 	if len(waiting) > 0 {
-		f.notice.set("forming a cluster: waiting for " + strings.Join(waiting, "; ") + f.obstacle())
+		f.notice.set("forming a cluster: waiting for " + strings.Join(waiting, "; ") + cmp.Or(f.obstacle(), networkHint))
 		return false, nil
 	}
 	if f.config.CannotFound != nil {
@@ -257,6 +258,8 @@ func (a answer) problem() string {
 	}
 	return a.node + " (does not answer)"
 }
+
+const networkHint = "; if they are running, check --join and --advertise"
 
 var errUnseen = errors.New("not seen in gossip")
 

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,7 +33,7 @@ func (f *Formation) joinAny(ctx context.Context, r identityRecord) (bool, error)
 			return f.join(ctx, r, id)
 		}
 	case f.listed(r.Name):
-		f.notice.set(fmt.Sprintf("forming a cluster: waiting for node %s, the first of %s%s", f.list[0], strings.Join(f.list, ","), f.unseen()+f.obstacle()))
+		f.notice.set(fmt.Sprintf("forming a cluster: waiting for node %s, the first of %s%s", f.list[0], strings.Join(f.list, ","), f.unseen()+cmp.Or(f.obstacle(), networkHint)))
 	default:
 		f.notice.set("joining: waiting to meet a node that belongs to a cluster")
 	}

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"writ/internal/base/platform/socket"
 )
 
 // Member is a node's description of itself. Addresses are host:port. An empty or unspecified host (0.0.0.0)
@@ -59,7 +61,8 @@ type Config struct {
 	// Bind is the address to listen on, UDP and TCP. Port 0 takes a free one.
 	Bind string
 	// Advertise is the host:port at which other nodes reach this one. The default is the bind address or, if
-	// that is unspecified, a private address of the machine.
+	// that is unspecified, a private address of the machine. An address on loopback or on a container bridge gives
+	// way to the one that routes to the seeds, unless it was given literally.
 	Advertise string
 	// Join lists the seeds: the gossip addresses, as host:port, of the nodes to contact first. Host names are
 	// resolved again at every attempt.
@@ -79,7 +82,6 @@ type Config struct {
 
 const (
 	defaultRejoinInterval = 10 * time.Second
-	resolveTimeout        = 3 * time.Second
 	maxNameBytes          = 128
 	// foreignNodeTTL is how long a node of another cluster is remembered, as a multiple of the rejoin
 	// interval. Gossip does not probe such a node, and hears of it only when one cluster tries to join the
@@ -156,7 +158,7 @@ func resolve(ctx context.Context, host string) ([]netip.Addr, error) {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{ip.Unmap()}, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
+	ctx, cancel := context.WithTimeout(ctx, socket.ConnectTimeout)
 	defer cancel()
 	found, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	if err != nil {

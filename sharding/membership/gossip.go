@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -49,8 +50,9 @@ type Gossip struct {
 	established atomic.Bool // the first join round has ended, and no other process was found with this node's name
 	nameLost    atomic.Bool // another process has won the conflict over this node's name, so this one must exit
 
-	keyring  memberlist.Keyring
-	otherKey sync.Map // the set of gossip addresses whose last answer could not be decrypted
+	keyring    memberlist.Keyring
+	otherKey   sync.Map // the set of gossip addresses whose last answer could not be decrypted
+	unresolved sync.Map // the error of each seed whose last lookup has failed
 
 	cancel context.CancelFunc
 	stop   context.CancelFunc // stops the rejoin and repeat loops
@@ -60,14 +62,15 @@ type Gossip struct {
 	closed bool
 }
 
-// Start opens the gossip port and starts looking for other nodes. It does not wait for them.
-func Start(c Config) (*Gossip, error) {
+// Start opens the gossip port and starts looking for other nodes. It does not wait for them. The context limits
+// only the lookups of the node's own addresses.
+func Start(starting context.Context, c Config) (*Gossip, error) {
 	c = c.withDefaults()
 	if err := c.Validate(); err != nil {
 		return nil, fmt.Errorf("gossip: %w", err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	g, err := create(ctx, c)
+	g, err := create(starting, ctx, c)
 	if err != nil {
 		cancel()
 		return nil, err
@@ -81,7 +84,7 @@ func Start(c Config) (*Gossip, error) {
 	return g, nil
 }
 
-func create(ctx context.Context, c Config) (*Gossip, error) {
+func create(starting, ctx context.Context, c Config) (*Gossip, error) {
 	id := make([]byte, 8)
 	if _, err := rand.Read(id); err != nil {
 		return nil, err
@@ -93,28 +96,36 @@ func create(ctx context.Context, c Config) (*Gossip, error) {
 		instances: make(chan instance, 8), settle: make(chan chan struct{}), failed: make(chan error, 1), settled: make(chan struct{}),
 	}
 	logger := log.New(&logWriter{logger: c.Logger}, "", 0)
-	t, err := listen(ctx, c, logger)
+	chosen, err := thisMachine().choose(starting, c)
+	if err != nil {
+		return nil, fmt.Errorf("gossip: %w", err)
+	}
+	t, err := listen(starting, ctx, c, logger)
 	if err != nil {
 		return nil, err
 	}
-	if g.address, err = advertised(ctx, c, t.port); err == nil {
-		if host, _, _ := splitPort(cmp.Or(c.Advertise, c.Bind)); unspecified(host) {
-			g.addressesAtStart = machineAddresses()
-		}
-		self := c.Self
-		self.Gossip = g.address.String()
-		host := g.address.Addr().String()
-		self.GRPC, self.HTTP, self.Raft = atHost(self.GRPC, host), atHost(self.HTTP, host), atHost(self.Raft, host)
-		self.API = atHost(self.API, host)
-		g.table = newTable(self, foreignNodeTTL*c.RejoinInterval)
-		g.queue = &memberlist.TransmitLimitedQueue{RetransmitMult: 3, NumNodes: g.size}
-		err = errors.Join(g.describe(self), g.UseKeys(c.Keys))
+	_, port, _ := splitPort(cmp.Or(c.Advertise, c.Bind))
+	g.address = netip.AddrPortFrom(chosen.ip, uint16(cmp.Or(port, t.port)))
+	c.Logger.Info("gossip: announcing this node's address", slog.String("address", g.address.String()), slog.String("reason", chosen.reason))
+	if chosen.automatic {
+		g.addressesAtStart = machineAddresses()
 	}
+	self := c.Self
+	self.Gossip = g.address.String()
+	for _, address := range []*string{&self.GRPC, &self.HTTP, &self.Raft, &self.API} {
+		if port, ok := strings.CutPrefix(*address, "localhost:"); ok && chosen.automatic && c.Advertise != "" {
+			*address = ":" + port // that name leads no other machine here
+		}
+		*address = atHost(*address, chosen.ip.String())
+	}
+	g.table = newTable(self, foreignNodeTTL*c.RejoinInterval)
+	g.queue = &memberlist.TransmitLimitedQueue{RetransmitMult: 3, NumNodes: g.size}
+	err = errors.Join(g.describe(self), g.UseKeys(c.Keys))
 	if err == nil {
 		g.list, err = memberlist.Create(g.settings(t, logger))
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("gossip: %w", err), t.Shutdown())
+		return nil, errors.Join(fmt.Errorf("gossip: %w", err), t.abandon())
 	}
 	return g, nil
 }

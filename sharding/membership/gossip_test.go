@@ -34,7 +34,7 @@ func config(name string, seeds ...string) Config {
 
 func start(t *testing.T, c Config) *Gossip {
 	t.Helper()
-	g, err := Start(c)
+	g, err := Start(t.Context(), c)
 	noError(t, err)
 	t.Cleanup(func() {
 		if err := g.Close(); err != nil {
@@ -290,7 +290,7 @@ func TestFirstProcessAnswersWhileItWaits(t *testing.T) {
 	t.Parallel()
 	first := start(t, config("b"))
 	settled(t, first)
-	second, err := create(t.Context(), config("b").withDefaults()) // does only what it is told
+	second, err := create(t.Context(), t.Context(), config("b").withDefaults()) // does only what it is told
 	noError(t, err)
 	t.Cleanup(func() {
 		if err := second.list.Shutdown(); err != nil {
@@ -317,7 +317,7 @@ func TestPortInUse(t *testing.T) {
 	a := start(t, config("a"))
 	c := config("b")
 	c.Bind = addr(a)
-	_, err := Start(c)
+	_, err := Start(t.Context(), c)
 	if err == nil || !strings.Contains(err.Error(), "in use by another process") || !strings.Contains(err.Error(), c.Bind) {
 		t.Errorf("got %v", err)
 	}
@@ -325,7 +325,7 @@ func TestPortInUse(t *testing.T) {
 
 func TestConfigErrorsNameEverything(t *testing.T) {
 	t.Parallel()
-	_, err := Start(Config{Keys: [][]byte{[]byte("short")}, Bind: "nowhere", Advertise: "x", Join: []string{"y"}, RejoinInterval: -1})
+	_, err := Start(t.Context(), Config{Keys: [][]byte{[]byte("short")}, Bind: "nowhere", Advertise: "x", Join: []string{"y"}, RejoinInterval: -1})
 	for _, word := range []string{"name must", "incarnation", "cluster's name", "key must", "nowhere", "advertised", "seed \"y\"", "negative"} {
 		if err == nil || !strings.Contains(err.Error(), word) {
 			t.Errorf("%q is missing in %v", word, err)
@@ -337,7 +337,7 @@ func TestMetadataTooLargeIsAnError(t *testing.T) {
 	t.Parallel()
 	c := config("a")
 	c.Self.Zone = strings.Repeat("z", 600)
-	if _, err := Start(c); err == nil || !strings.Contains(err.Error(), "512") {
+	if _, err := Start(t.Context(), c); err == nil || !strings.Contains(err.Error(), "512") {
 		t.Errorf("got %v", err)
 	}
 	g := start(t, config("b"))

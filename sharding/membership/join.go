@@ -99,7 +99,7 @@ func (j *joiner) pause(ctx context.Context) bool {
 	}
 }
 
-// round tries to join all seeds and missing members at the same time. Only the first round waits for all its
+// round tries to join all seeds and missing members at the same time. Only the first round waits for its
 // attempts. Later rounds do not, because an address that drops packets takes seconds to fail, and must not
 // delay the next attempt at the other addresses.
 func (j *joiner) round(ctx context.Context, first bool) {
@@ -125,11 +125,23 @@ func (j *joiner) round(ctx context.Context, first bool) {
 	for _, addr := range addresses {
 		attempt(addr, func() { _ = j.g.join(addr) }) // ignore the error, because a missing member often stays unreachable
 	}
-	if first {
+	ended := make(chan struct{})
+	j.attempts.Go(func() {
 		round.Wait()
+		close(ended)
+	})
+	for first {
+		select {
+		case <-ended:
+			return
+		case <-time.After(firstRoundPatience):
+			first = j.g.table.size() == 1
+		}
 	}
-	j.attempts.Go(round.Wait)
 }
+
+// firstRoundPatience is how long a slow lookup can delay the start of a node that has found another.
+const firstRoundPatience = 3 * time.Second
 
 // logSeed logs the state of a seed if it has changed.
 func (j *joiner) logSeed(ctx context.Context, seed, state string) {
@@ -165,8 +177,10 @@ func (j *joiner) seed(ctx context.Context, seed string, present map[netip.AddrPo
 	found, err := resolve(ctx, host)
 	if err != nil {
 		j.g.logger.Debug("gossip: resolve seed", slog.String("seed", seed), slog.Any("error", err))
+		j.g.unresolved.Store(seed, err)
 		return seedUnresolved
 	}
+	j.g.unresolved.Delete(seed)
 	state := seedSelf
 	for _, ip := range found {
 		addr := netip.AddrPortFrom(ip, uint16(port))

@@ -55,6 +55,21 @@ func (g *Gossip) CutOff(leaders, voters []string) string {
 	return fmt.Sprintf("no gossip with %s: unless they are down, check --join, and that the gossip ports are open for TCP and UDP", strings.Join(slices.Compact(missing), ", "))
 }
 
+// AddressAdvice says what to check if the nodes do not find each other: the seeds whose lookups fail, and the address
+// that this node announces. It returns "" for a node that is alone and has no seeds.
+func (g *Gossip) AddressAdvice() string {
+	if len(g.config.Join) == 0 && g.size() == 1 {
+		return ""
+	}
+	var failures []string
+	for seed, err := range g.unresolved.Range {
+		failures = append(failures, fmt.Sprintf("cannot resolve the seed %s: %v", seed, err))
+	}
+	slices.Sort(failures)
+	advice := fmt.Sprintf("this node announces %s: if the others cannot reach that address, set --advertise", g.address.Addr())
+	return strings.Join(append(failures, advice), "; ")
+}
+
 // withOtherKey returns the addresses at which a join failed because of a different gossip key. It omits those
 // whose node has since become a live member.
 func (g *Gossip) withOtherKey() (addrs []string) {

@@ -6,12 +6,10 @@ import (
 	"fmt"
 	"log"
 	"net"
-	"net/netip"
 	"strings"
 	"syscall"
 	"time"
 
-	"github.com/hashicorp/go-sockaddr"
 	"github.com/hashicorp/memberlist"
 
 	"writ/internal/base/platform/socket"
@@ -57,8 +55,23 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 	return t.NodeAwareTransport.WriteToAddress(b, a)
 }
 
-// listen opens the gossip port for UDP and TCP.
-func listen(ctx context.Context, c Config, logger *log.Logger) (*transport, error) {
+// abandon closes a transport that memberlist has not taken over. Its shutdown waits until what has arrived is read.
+func (t *transport) abandon() error {
+	closed := make(chan error, 1)
+	go func() { closed <- t.Shutdown() }()
+	for {
+		select {
+		case <-t.PacketCh():
+		case conn := <-t.StreamCh():
+			_ = conn.Close()
+		case err := <-closed:
+			return err
+		}
+	}
+}
+
+// listen opens the gossip port for UDP and TCP. The first context limits the lookup, and the second all dials.
+func listen(starting, ctx context.Context, c Config, logger *log.Logger) (*transport, error) {
 	host, port, err := splitPort(c.Bind)
 	if err != nil {
 		return nil, err
@@ -73,7 +86,7 @@ func listen(ctx context.Context, c Config, logger *log.Logger) (*transport, erro
 	}
 	ip := "0.0.0.0"
 	if host != "" {
-		found, err := resolve(ctx, host)
+		found, err := resolve(starting, host)
 		if err != nil {
 			return nil, fmt.Errorf("gossip address %s: %w", c.Bind, err)
 		}
@@ -94,28 +107,4 @@ func listen(ctx context.Context, c Config, logger *log.Logger) (*transport, erro
 		return nil, fmt.Errorf("gossip address %s is in use by another process: stop it or choose another address (%w)", c.Bind, syscall.EADDRINUSE)
 	}
 	return nil, fmt.Errorf("listen for gossip on %s: %w", c.Bind, err)
-}
-
-// advertised returns the address that other nodes should use. It is the first of these that is available: the
-// configured address, the bind address, or a private address of this machine.
-func advertised(ctx context.Context, c Config, bound int) (netip.AddrPort, error) {
-	host, port, _ := splitPort(c.Bind)
-	if c.Advertise != "" {
-		host, port, _ = splitPort(c.Advertise)
-	}
-	if port == 0 {
-		port = bound
-	}
-	if unspecified(host) {
-		private, err := sockaddr.GetPrivateIP()
-		if err != nil || private == "" {
-			return netip.AddrPort{}, fmt.Errorf("gossip listens on %s and this machine has no private address that others could use: set the address to advertise", c.Bind)
-		}
-		host = private
-	}
-	found, err := resolve(ctx, host)
-	if err != nil {
-		return netip.AddrPort{}, fmt.Errorf("gossip address to advertise: %w", err)
-	}
-	return netip.AddrPortFrom(found[0], uint16(port)), nil
 }

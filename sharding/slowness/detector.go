@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 )
@@ -60,6 +61,7 @@ type Status struct {
 type message struct {
 	Link time.Duration // the queueing delay from the sender to this peer, or 0 if it is not known
 	Vitals
+	LosesLarge bool // the sender's large packets do not reach this peer; missing before version 0.12.0
 }
 
 type peerMessage struct {
@@ -69,7 +71,7 @@ type peerMessage struct {
 
 // Detector judges one node. The zero value is ready to use, and it is safe for concurrent use.
 type Detector struct {
-	// KeepLeaderships makes the detector only report slowness. Set it before the first use.
+	// KeepLeaderships makes the detector only report slowness, unless the node cannot commit at all. Set it before the first use.
 	KeepLeaderships bool
 
 	mu       sync.Mutex
@@ -81,7 +83,10 @@ type Detector struct {
 	finding  string    // describes the last bad interval of a slow node
 	lastSlow time.Time // when that interval was judged
 	hold     time.Duration
-	stall    string // see NoteStall
+	stall    string   // see NoteStall
+	blockage string   // see NoteBlockage
+	blocked  bool     // the hold is due to entries or large packets that do not arrive
+	losing   []string // see NoteLargePacketLoss
 	status   Status
 }
 
@@ -94,8 +99,8 @@ func (d *Detector) Status() Status {
 
 // Hear takes a message that a peer's Observe has returned. It ignores one that it cannot read.
 func (d *Detector) Hear(now time.Time, peer string, encoded []byte) {
-	var m message
-	if _, err := binary.Decode(encoded, binary.BigEndian, &m); err != nil {
+	var m message // the added byte stands for a missing LosesLarge
+	if _, err := binary.Decode(append(slices.Clip(encoded), 0), binary.BigEndian, &m); err != nil {
 		return
 	}
 	d.mu.Lock()
@@ -126,6 +131,7 @@ func (d *Detector) Observe(now time.Time, own Vitals, links map[string]time.Dura
 		d.holdFrom(now, Apply, d.stall)
 		d.stall = ""
 	}
+	d.judgeLinks(now, len(links))
 	own.Network = d.fastestLink(links)
 	d.history, d.observed = append(d.newest(historySize-1), own), now
 	own.Sync = cmp.Or(own.Sync, d.status.Sync)
@@ -136,7 +142,7 @@ func (d *Detector) Observe(now time.Time, own Vitals, links map[string]time.Dura
 	own.Network = d.peak(func(v Vitals) time.Duration { return v.Network })
 	messages := make(map[string][]byte, len(links))
 	for peer, link := range links {
-		messages[peer], _ = binary.Append(nil, binary.BigEndian, message{link, own}) // all fields have fixed sizes
+		messages[peer], _ = binary.Append(nil, binary.BigEndian, message{link, own, slices.Contains(d.losing, peer)}) // all fields have fixed sizes
 	}
 	return messages
 }
@@ -211,6 +217,50 @@ func (d *Detector) NoteStall(finding string) {
 	d.stall = finding
 }
 
+// NoteBlockage makes the node slow from the next interval on, because its entries have not reached a majority.
+func (d *Detector) NoteBlockage(finding string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.blockage = finding
+}
+
+// NoteLargePacketLoss sets the peers that this node's large packets do not reach.
+func (d *Detector) NoteLargePacketLoss(peers []string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.losing = peers
+}
+
+// LargePacketLoss returns the sorted names of the peers whose link with this node loses large packets, in either direction.
+func (d *Detector) LargePacketLoss() []string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.lossyLinks()
+}
+
+func (d *Detector) lossyLinks() []string {
+	peers := slices.Clone(d.losing)
+	for name, m := range d.peers {
+		if m.LosesLarge {
+			peers = append(peers, name)
+		}
+	}
+	slices.Sort(peers)
+	return slices.Compact(peers)
+}
+
+// judgeLinks holds a node that could not commit as a leader.
+func (d *Detector) judgeLinks(now time.Time, peers int) {
+	finding := d.blockage
+	if lossy := d.lossyLinks(); 2*len(lossy) > peers {
+		finding = fmt.Sprintf("its links with %s lose large packets (check the MTU)", strings.Join(lossy, ", "))
+	}
+	if finding != "" {
+		d.holdFrom(now, Network, finding)
+	}
+	d.blockage, d.blocked = "", finding != "" || d.blocked && d.status.Cause != ""
+}
+
 // holdFrom begins or extends the hold.
 func (d *Detector) holdFrom(now time.Time, cause Cause, finding string) {
 	switch {
@@ -241,7 +291,7 @@ func (d *Detector) publish(now time.Time, own Vitals) {
 		s.PeerSaturated = s.PeerSaturated || m.Saturated
 	}
 	s.Busy, s.LongSyncs = own.busy() || d.mostly(busySamples, Vitals.busy), d.mostly(syncSamples, Vitals.longSync)
-	s.Vitals, s.HandsOver, s.Reason = own, s.Cause != "" && !d.KeepLeaderships, ""
+	s.Vitals, s.HandsOver, s.Reason = own, s.Cause != "" && (d.blocked || !d.KeepLeaderships), ""
 	if s.Cause == "" {
 		return
 	}

@@ -1,6 +1,7 @@
 package connectors_test
 
 import (
+	"crypto/tls"
 	"fmt"
 	"io"
 	"net"
@@ -112,13 +113,36 @@ func (l *countingListener) Accept() (net.Conn, error) {
 
 func TestBusyRedisConnectionsAreRenewed(t *testing.T) {
 	t.Parallel()
-	const poolSize = 8
 	listener := &countingListener{Listener: servers.Listen(t)}
 	addr := proxy(listener, servers.Redis(t), "", always)
 	c := open(t, "redis", `{"server": "`+addr+`", "stream": "s", "password": "secret:password"}`, secrets())
+	began := time.Now()
 	send(t, c, "taken", lane("a", 1)...)
-	wait.Until(t, "a second connection for each of the pool", func() bool {
+	wait.Until(t, "two renewals", func() bool {
 		send(t, c, "replayed", lane("a", 1)...)
-		return listener.accepted.Load() >= 2*poolSize
+		return listener.accepted.Load() >= 3
 	})
+	if took := time.Since(began); took < 2*time.Second {
+		t.Errorf("calls that never overlap have needed three connections in %v", took)
+	}
+}
+
+func TestIdleTLSConnectionIsKeptLonger(t *testing.T) {
+	t.Parallel()
+	pem, idle, kept := selfSigned(t), atomic.Pointer[time.Time]{}, make(chan time.Duration, 1)
+	pair, err := tls.X509KeyPair([]byte(pem), []byte(pem))
+	must(t, err)
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { idle.Store(new(time.Now())) }))
+	server.TLS = &tls.Config{Certificates: []tls.Certificate{pair}}
+	server.Config.ConnState = func(_ net.Conn, state http.ConnState) {
+		if since := idle.Load(); state == http.StateClosed && since != nil {
+			kept <- time.Since(*since)
+		}
+	}
+	server.StartTLS()
+	defer server.Close()
+	send(t, open(t, "http", `{"url": "`+server.URL+`/", "key_window": "1h", "ca": "secret:ca"}`, secrets("ca", pem)), "taken", lane("a", 1)...)
+	if d := <-kept; d < 1500*time.Millisecond {
+		t.Errorf("the connection was closed after %v", d)
+	}
 }

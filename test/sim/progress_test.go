@@ -97,6 +97,8 @@ func (t meshTransport) Probe(ctx context.Context, address string) error {
 	return err
 }
 
+func (meshTransport) ProbeSize(context.Context, string, int) error { return nil }
+
 func (meshTransport) Dial(context.Context, string) (net.Conn, error) { return nil, errNetwork }
 
 func (t meshTransport) Tunnel(ctx, _ context.Context, via, address string) (net.Conn, error) {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"net"
 	"net/http"
 	"net/url"
 	"strings"
@@ -26,6 +27,8 @@ type healthCommand struct {
 	AddressFile string        `env:"WRIT_ADDRESS_FILE" type:"path" help:"File to which \"writ serve\" has written its HTTP address."`
 	Path        string        `default:"/readyz" enum:"/readyz,/healthz,/startupz" help:"Endpoint to check: /readyz, /healthz or /startupz."`
 	Wait        time.Duration `help:"Wait up to this long for the node to become ready."`
+
+	names socket.Resolver
 }
 
 // askTimeout limits one request, because a frozen node accepts the connection but never responds.
@@ -41,7 +44,7 @@ func (c *healthCommand) Run(ctx context.Context, std streams) error {
 		return &exitcode.UsageError{Err: fmt.Errorf("--http: %w", err)}
 	}
 	log.SetOutput(io.Discard) // silence net/http, which logs a line if a server sends data before the request
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(c.Wait, askTimeout))
+	ctx, cancel := context.WithTimeout(socket.WithResolver(ctx, &c.names), cmp.Or(c.Wait, socket.ConnectTimeout+askTimeout))
 	defer cancel()
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
@@ -72,6 +75,10 @@ func (c *healthCommand) Run(ctx context.Context, std streams) error {
 }
 
 func (c *healthCommand) ask(ctx context.Context) (ok bool, text string, err error) {
+	host, _, _ := net.SplitHostPort(loopback(c.HTTP))
+	if _, err := c.names.Lookup(ctx, host); err != nil && socket.Replacement() == nil {
+		return false, "", fmt.Errorf("no node answers at %s: %w", c.HTTP, err)
+	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+loopback(c.HTTP)+c.Path, nil)

@@ -160,6 +160,10 @@ const recreateDelay = time.Minute
 // should be started again in this process.
 func (c *serveCommand) serve(ctx context.Context, config node.Config) (recreate bool, err error) {
 	n, err := node.Start(ctx, config)
+	if _, lookup := errors.AsType[*net.DNSError](err); lookup && ctx.Err() != nil {
+		config.Logger.Warn("stopped during a lookup", slog.Any("error", err))
+		return false, nil
+	}
 	if err != nil {
 		return false, err
 	}

@@ -99,8 +99,9 @@ type Node struct {
 type listeners struct{ grpc, http, raft net.Listener }
 
 // Start binds the ports, opens the data directory and starts the node. It returns before the cluster is
-// formed; see [Node.AwaitReady]. It does not use the context: call [Node.Stop] to stop the node.
-func Start(_ context.Context, cfg Config) (*Node, error) {
+// formed; see [Node.AwaitReady]. The context can only interrupt the lookup of the node's own name: call [Node.Stop] to
+// stop the node.
+func Start(starting context.Context, cfg Config) (*Node, error) {
 	if err := system.Check(); err != nil {
 		return nil, err
 	}
@@ -127,7 +128,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.local.DiskCap = &caps.Cap{Name: "disk-max-mb", Max: cfg.Caps.Disk, Measure: n.local.StoredBytes}
 	n.admin, n.metaChanged = adminserver.New(n.local), make(chan struct{}, 1)
 	n.healthDue, n.routesDue = time.NewTimer(0), make(chan struct{}, 1)
-	if err := n.open(); err != nil {
+	if err := n.open(starting); err != nil {
 		return nil, errors.Join(err, n.close(context.Background()))
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -166,7 +167,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 
 // open opens the components that can run before the node has joined a cluster, such as the data directory,
 // the listeners, gossip and the gateway.
-func (n *Node) open() (err error) {
+func (n *Node) open(ctx context.Context) (err error) {
 	if err := n.openKeys(); err != nil {
 		return err
 	}
@@ -197,7 +198,7 @@ func (n *Node) open() (err error) {
 	if err := n.bind(); err != nil {
 		return err
 	}
-	if err := n.openGossip(); err != nil {
+	if err := n.openGossip(ctx); err != nil {
 		return err
 	}
 	n.local.Table = localnode.NewTable(n.local)
@@ -225,7 +226,7 @@ func (n *Node) bind() (err error) {
 	return nil
 }
 
-func (n *Node) openGossip() (err error) {
+func (n *Node) openGossip(ctx context.Context) (err error) {
 	advertise := ""
 	if n.cfg.Advertise != "" {
 		_, port, err := net.SplitHostPort(n.cfg.Gossip)
@@ -242,7 +243,7 @@ func (n *Node) openGossip() (err error) {
 	if n.local.Identity.Member() {
 		clusterID = n.local.Identity.ClusterID()
 	}
-	n.local.Gossip, err = membership.Start(membership.Config{
+	n.local.Gossip, err = membership.Start(ctx, membership.Config{
 		Self: membership.Member{
 			Name: n.cfg.ID, Incarnation: n.local.Identity.Incarnation(), ClusterID: clusterID, Zone: n.cfg.Zone,
 			GRPC: n.advertised(n.listeners.grpc), HTTP: n.advertised(n.listeners.http), Raft: n.advertised(n.listeners.raft),

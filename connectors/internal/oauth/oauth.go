@@ -17,6 +17,7 @@ import (
 	"golang.org/x/oauth2/clientcredentials"
 
 	"writ/connectors"
+	"writ/internal/base/platform/socket"
 	"writ/internal/base/util/pause"
 )
 
@@ -144,7 +145,7 @@ func (c *Client) request(ctx context.Context, id, secret string, secrets connect
 		config.RootCAs = system
 	}
 	client := &http.Client{
-		Transport:     &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: config, DisableKeepAlives: true},
+		Transport:     &http.Transport{Proxy: http.ProxyFromEnvironment, DialContext: socket.DialHTTP, TLSClientConfig: config, DisableKeepAlives: true},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	flow := clientcredentials.Config{ClientID: id, ClientSecret: secret, TokenURL: c.TokenURL, Scopes: c.Scopes, EndpointParams: url.Values{}}

@@ -23,8 +23,9 @@ import (
 	"writ/internal/base/platform/socket"
 )
 
-// idleTimeout is shorter than that of any usual server, because a request that crosses the server's close is in doubt.
-const idleTimeout = 500 * time.Millisecond
+// A request that crosses the server's close is in doubt, so these times are shorter than those of any usual server. A TLS
+// connection is kept longer, because it costs more to replace.
+const idleTimeout, idleTimeoutTLS = 500 * time.Millisecond, 1500 * time.Millisecond
 
 // Client has no retries of its own, but net/http repeats an idempotent request if a reused connection ends without a
 // reply. It follows no redirects, because they would send the body and the credentials to a URL that no operator has
@@ -34,9 +35,9 @@ type Client struct {
 	certificates connectors.Certificates
 	secrets      connectors.Secrets
 
-	mu        sync.Mutex
-	pem       [3]string // the certificates that transport was made with
-	transport *http.Transport
+	mu         sync.Mutex
+	pem        [3]string                // the certificates that the transports were made with
+	transports map[bool]*http.Transport // by whether they are for TLS
 }
 
 // NewClient returns a client. If its first argument is false, the client opens a new connection for every
@@ -46,47 +47,54 @@ func NewClient(reuse bool, certificates connectors.Certificates, secrets connect
 }
 
 // current returns the transport, which is replaced when a certificate changes.
-func (c *Client) current() (*http.Transport, error) {
+func (c *Client) current(secure bool) (*http.Transport, error) {
 	var pem [3]string
 	for i, secret := range []connectors.Secret{c.certificates.CA, c.certificates.ClientCert, c.certificates.ClientKey} {
 		pem[i], _ = secret.Read(c.secrets) // TLSConfig reports the error
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.transport != nil && c.pem == pem {
-		return c.transport, nil
+	if c.transports != nil && c.pem == pem {
+		return c.transports[secure], nil
 	}
 	config, err := c.certificates.TLSConfig(c.secrets)
 	if err != nil {
 		return nil, err
 	}
-	if c.transport != nil {
-		c.transport.CloseIdleConnections()
-	}
-	c.pem, c.transport = pem, &http.Transport{
-		Proxy:                  http.ProxyFromEnvironment,
-		DialContext:            dial,
-		TLSClientConfig:        config,
-		TLSHandshakeTimeout:    10 * time.Second,
-		DisableKeepAlives:      !c.reuse,
-		MaxIdleConnsPerHost:    256,
-		IdleConnTimeout:        idleTimeout,
-		MaxResponseHeaderBytes: 64 << 10,
-	}
-	return c.transport, nil
+	c.closeIdle()
+	c.pem, c.transports = pem, map[bool]*http.Transport{false: c.newTransport(config, idleTimeout), true: c.newTransport(config, idleTimeoutTLS)}
+	return c.transports[secure], nil
 }
 
-func dial(ctx context.Context, _, address string) (net.Conn, error) {
-	return socket.DialTimeout(ctx, address, 10*time.Second)
+func (c *Client) newTransport(config *tls.Config, idle time.Duration) *http.Transport {
+	return &http.Transport{
+		Proxy: http.ProxyFromEnvironment,
+		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+			return socket.DialTimeout(ctx, address, socket.ConnectTimeout)
+		},
+		DialTLSContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+			return socket.DialTLS(ctx, address, config)
+		},
+		TLSClientConfig:        config, // for a server behind a proxy
+		TLSHandshakeTimeout:    socket.ConnectTimeout,
+		DisableKeepAlives:      !c.reuse,
+		MaxIdleConnsPerHost:    256,
+		IdleConnTimeout:        idle,
+		MaxResponseHeaderBytes: 64 << 10,
+	}
+}
+
+func (c *Client) closeIdle() {
+	for _, transport := range c.transports {
+		transport.CloseIdleConnections()
+	}
 }
 
 // Close ends the connections.
 func (c *Client) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.transport != nil {
-		c.transport.CloseIdleConnections()
-	}
+	c.closeIdle()
 }
 
 // Request is an HTTP request, with the secret values that it contains.
@@ -107,7 +115,7 @@ type Reply struct {
 // connectors.Unknown if the request may have reached the receiver, and connectors.Trouble if it certainly has
 // not.
 func (c *Client) Do(r Request) (*Reply, connectors.Result) {
-	transport, err := c.current()
+	transport, err := c.current(r.URL.Scheme == "https")
 	if err != nil {
 		return nil, connectors.Trouble.Because("%v", err)
 	}
@@ -115,6 +123,9 @@ func (c *Client) Do(r Request) (*Reply, connectors.Result) {
 	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connections.Add(1) }}
 	response, err := transport.RoundTrip(r.WithContext(httptrace.WithClientTrace(r.Context(), trace)))
 	if err != nil {
+		if connections.Load() > 0 && r.Context().Err() == nil {
+			transport.CloseIdleConnections() // they may have met the same fate
+		}
 		why := connectors.Redact(err.Error(), r.Secrets...)
 		if errors.Is(err, context.DeadlineExceeded) {
 			why = "timed out"

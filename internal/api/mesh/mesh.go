@@ -20,6 +20,7 @@ import (
 	"sync"
 	"time"
 
+	"writ/internal/base/platform/socket"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -49,6 +50,8 @@ type Peer struct{ Name, GRPC, Raft string }
 type Transport interface {
 	// Probe checks that an address accepts connections.
 	Probe(ctx context.Context, address string) error
+	// ProbeSize checks that the given number of bytes, sent at once, reaches a Raft port.
+	ProbeSize(ctx context.Context, address string, bytes int) error
 	// Dial connects directly.
 	Dial(ctx context.Context, address string) (net.Conn, error)
 	// Tunnel connects to an address through the given intermediary node. The first context limits the attempt
@@ -92,6 +95,8 @@ type link struct {
 	checking  bool
 	successes int // the number of consecutive successful direct probes
 	turn      int // the offset of the next node to try as an intermediary
+
+	size sizeCheck
 }
 
 // New returns a mesh that dials directly until Run finds a broken link. peers lists the other
@@ -140,7 +145,7 @@ func (m *Mesh) DialOnward(ctx context.Context, address string) (net.Conn, error)
 	if address == "" || !slices.ContainsFunc(m.peers(), func(p Peer) bool { return p.GRPC == address || p.Raft == address }) {
 		return nil, ErrNotAPeer
 	}
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, socket.ConnectTimeout)
 	defer cancel()
 	return m.transport.Dial(ctx, address)
 }
@@ -194,6 +199,9 @@ func (m *Mesh) Run(ctx context.Context) {
 		due, all := m.refresh()
 		for _, l := range due {
 			checks.Go(func() { m.check(ctx, l) })
+			if m.sizeCheckDue(l) {
+				checks.Go(func() { m.checkSize(ctx, l) })
+			}
 		}
 		select {
 		case <-time.After(max(probeInterval, time.Duration(all)*time.Second/probesPerSecond)):

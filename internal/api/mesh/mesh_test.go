@@ -52,6 +52,15 @@ func (t transport) Probe(ctx context.Context, address string) error {
 	return err
 }
 
+func (t transport) ProbeSize(ctx context.Context, address string, bytes int) error {
+	if bytes > 1400 {
+		if err := t.Probe(ctx, "large "+address); err != nil {
+			return err
+		}
+	}
+	return t.Probe(ctx, "any size "+address)
+}
+
 func (t transport) Dial(ctx context.Context, address string) (net.Conn, error) {
 	return t.connect(ctx, context.Background(), address)
 }

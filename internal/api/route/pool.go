@@ -2,11 +2,9 @@ package route
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"slices"
 	"sync"
 	"time"
@@ -23,6 +21,7 @@ import (
 	"writ/internal/base/apilimits"
 	"writ/internal/base/dial"
 	"writ/internal/base/grpcerr"
+	"writ/internal/base/platform/socket"
 )
 
 // Addresses looks up the current gRPC address of a node.
@@ -32,12 +31,12 @@ type Addresses interface {
 
 // These constants set the timing of pings and dials between nodes. Pings detect a dead peer within
 // pingInterval + pingTimeout, and a closed connection is detected at once. gRPC does not let a client ping
-// more often than every 10 s. A dial takes up to three round trips, and must succeed on any link over which
-// a node can still lead a shard.
+// more often than every 10 s. Calls wait for a new connection for connectWait, which covers three round trips
+// on any link over which a node can still lead a shard.
 const (
 	pingInterval   = 10 * time.Second
 	pingTimeout    = 3 * time.Second
-	dialTimeout    = 3 * time.Second
+	connectWait    = 3 * time.Second
 	minRedialDelay = 50 * time.Millisecond
 	maxRedialDelay = time.Second
 	redialFactor   = 1.6
@@ -83,6 +82,7 @@ type Pool struct {
 	network   *tlsnet.Network
 	mesh      *mesh.Mesh
 	options   []grpc.DialOption
+	names     socket.Resolver
 
 	mu     sync.Mutex
 	links  map[linkKey]*link
@@ -131,12 +131,6 @@ func NewPool(cfg PoolConfig) (*Pool, error) {
 			grpc.MaxCallSendMsgSize(cfg.Limits.Message),
 		),
 		Pings(true),
-		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff: backoff.Config{
-				BaseDelay: minRedialDelay, Multiplier: redialFactor, Jitter: redialJitter, MaxDelay: maxRedialDelay,
-			},
-			MinConnectTimeout: dialTimeout,
-		}),
 	}
 	if cfg.Secret != nil {
 		options = append(options, grpc.WithPerRPCCredentials(cfg.Secret))
@@ -144,21 +138,9 @@ func NewPool(cfg PoolConfig) (*Pool, error) {
 	if cfg.Peers == nil {
 		cfg.Peers = func() []mesh.Peer { return nil }
 	}
-	p := &Pool{node: cfg.Node, addresses: cfg.Addresses, network: cfg.Network, links: make(map[linkKey]*link)}
+	p := &Pool{node: cfg.Node, addresses: cfg.Addresses, network: cfg.Network, options: options, links: make(map[linkKey]*link)}
 	p.mesh = mesh.New(cfg.Peers, meshTransport{p}, cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)))
-	p.options = slices.Concat(options, []grpc.DialOption{dialer(p.mesh.Dial)})
 	return p, nil
-}
-
-// dialer is like grpc.WithContextDialer. It also sets the TCP timeout that gRPC sets only on a bare *net.TCPConn.
-func dialer(connect func(context.Context, string) (net.Conn, error)) grpc.DialOption {
-	return grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
-		conn, err := connect(ctx, address)
-		if tcp, ok := conn.(interface{ SetUserTimeout(time.Duration) }); ok {
-			tcp.SetUserTimeout(pingTimeout)
-		}
-		return conn, err
-	})
 }
 
 // Mesh returns the mesh, which decides whether a connection is direct or uses a tunnel. All connections are
@@ -240,11 +222,11 @@ func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
 		l = nil
 	}
 	if l == nil {
-		var direct []grpc.DialOption
+		open := p.mesh.Dial
 		if key.traffic == tunnels {
-			direct = append(direct, dialer(meshTransport{p}.Dial))
+			open = meshTransport{p}.Dial
 		}
-		conn, err := p.Connect(address, direct...)
+		conn, err := p.connect(address, open)
 		if err != nil {
 			delete(p.links, key)
 			return nil, old, fmt.Errorf("address %q: %w", address, err)
@@ -259,8 +241,15 @@ func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
 // Connect returns a new connection outside the pool. It dials at its first call, and the caller must close
 // it. Forwarded admin calls need such a connection because they are not retried: after a node has restarted,
 // a pooled connection to it keeps failing until its next redial.
-func (p *Pool) Connect(address string, more ...grpc.DialOption) (*grpc.ClientConn, error) {
-	return grpc.NewClient("passthrough:///"+address, slices.Concat(p.options, more)...)
+func (p *Pool) Connect(address string) (*grpc.ClientConn, error) {
+	return p.connect(address, p.mesh.Dial)
+}
+
+func (p *Pool) connect(address string, open dial.Func) (*grpc.ClientConn, error) {
+	patience := &dial.Patience{Wait: connectWait}
+	redial := backoff.Config{BaseDelay: minRedialDelay, Multiplier: redialFactor, Jitter: redialJitter, MaxDelay: maxRedialDelay}
+	dialer := grpc.WithContextDialer(patience.Dialer(open, pingTimeout))
+	return grpc.NewClient("passthrough:///"+address, slices.Concat(patience.Options(redial), []grpc.DialOption{dialer}, p.options)...)
 }
 
 // Pings returns a dial option that enables keepalive pings, so that calls to a dead machine fail instead of

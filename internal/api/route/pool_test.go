@@ -61,7 +61,7 @@ func TestPassedOnCallsEndWithTheMachine(t *testing.T) {
 		before bool
 		limit  time.Duration
 	}{
-		"before":      {true, dialTimeout},
+		"before":      {true, connectWait},
 		"in progress": {false, pingInterval + pingTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {

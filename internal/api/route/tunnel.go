@@ -24,16 +24,36 @@ type meshTransport struct{ pool *Pool }
 
 // Probe implements mesh.Transport. It skips TLS, because it only checks whether packets arrive.
 func (t meshTransport) Probe(ctx context.Context, address string) error {
-	conn, err := socket.Dial(socket.WithOrigin(ctx, t.pool.node), address)
+	conn, err := socket.Dial(t.dialing(ctx), address)
 	if err != nil {
 		return err
 	}
 	return conn.Close()
 }
 
+// ProbeSize implements mesh.Transport. The bytes are neither a valid TLS record nor a Raft handshake, so a Raft port of
+// any version closes the connection when the first packet arrives.
+func (t meshTransport) ProbeSize(ctx context.Context, address string, bytes int) error {
+	conn, err := socket.Dial(t.dialing(ctx), address)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close() }()
+	return socket.Handshake(ctx, conn, func() error {
+		const tlsHandshake = 0x16
+		_, _ = conn.Write(slices.Repeat([]byte{tlsHandshake}, bytes)) // any failure shows that the peer has reacted
+		_, _ = conn.Read(make([]byte, 1))
+		return nil
+	})
+}
+
+func (t meshTransport) dialing(ctx context.Context) context.Context {
+	return socket.WithResolver(socket.WithOrigin(ctx, t.pool.node), &t.pool.names)
+}
+
 // Dial implements mesh.Transport.
 func (t meshTransport) Dial(ctx context.Context, address string) (net.Conn, error) {
-	return t.pool.network.Dial(socket.WithOrigin(ctx, t.pool.node), address)
+	return t.pool.network.Dial(t.dialing(ctx), address)
 }
 
 // Tunnel implements mesh.Transport. The two hops, to the intermediary and from there to the destination, have

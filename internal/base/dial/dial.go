@@ -1,92 +1,84 @@
 package dial
 
 import (
-	"cmp"
 	"context"
 	"net"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	"writ/internal/base/platform/socket"
 )
 
-// perAddressTimeout limits the attempt on one address of a host name, so that a dead machine leaves time to
-// try the next.
-const perAddressTimeout = 500 * time.Millisecond
+// perAddressDelay is how long one node of a host name is tried before the next joins the race.
+const perAddressDelay = 500 * time.Millisecond
 
-// lookup finds the addresses of a host name; tests replace it.
-type lookup func(ctx context.Context, host string) ([]netip.Addr, error)
-
-func system(ctx context.Context, host string) ([]netip.Addr, error) {
-	return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+// Names dials the nodes behind host names. The zero value is ready to use, and safe for concurrent use.
+type Names struct {
+	resolver socket.Resolver
+	lookup   func(ctx context.Context, host string) ([]netip.Addr, error) // replaces the resolver in tests
 }
 
-// Count returns the number of nodes that the host name in a host:port address resolves to. It returns 1 for
-// an IP address, and for a name that cannot be resolved at the moment. A machine with both an IPv4 and an
-// IPv6 address counts once.
-func Count(ctx context.Context, address string) int { return lookup(system).count(ctx, address) }
-
-func (l lookup) count(ctx context.Context, address string) int {
-	host, _, err := net.SplitHostPort(address)
-	if err != nil {
-		return 1
+// Counts returns the number of nodes that the host name in each host:port address resolves to. It is 1 for
+// an IP address, and for a name that cannot be resolved before the context ends. A machine with both an IPv4
+// and an IPv6 address counts once.
+func (n *Names) Counts(ctx context.Context, addresses []string) []int {
+	counts := slices.Repeat([]int{1}, len(addresses))
+	var lookups sync.WaitGroup
+	for i, address := range addresses {
+		if host, _, ok := splitName(address); ok {
+			lookups.Go(func() {
+				found, _ := n.find(ctx, host) // dialing the name will report the error
+				nodes, _ := byNode(found)
+				counts[i] = max(1, len(nodes))
+			})
+		}
 	}
-	return max(1, len(l.nodes(ctx, host)))
+	lookups.Wait()
+	return counts
 }
 
-// Nth returns a dialer that connects to the i-th node that a host name resolves to, and tries the following
-// ones if that fails. It resolves the name at each call.
-func Nth(i int) func(ctx context.Context, address string) (net.Conn, error) {
-	return lookup(system).nth(i)
-}
-
-func (l lookup) nth(i int) func(ctx context.Context, address string) (net.Conn, error) {
+// Nth returns a dialer that connects to the i-th node that a host name resolves to, and races the other family
+// and the following nodes against it if it is slow. It resolves the name at each call.
+func (n *Names) Nth(i int) Func {
 	return func(ctx context.Context, address string) (net.Conn, error) {
-		host, port, err := net.SplitHostPort(address)
+		host, port, ok := splitName(address)
+		if !ok {
+			return socket.Dial(ctx, address)
+		}
+		found, err := n.find(ctx, host)
 		if err != nil {
 			return nil, err
 		}
-		nodes := l.nodes(ctx, host)
+		nodes, other := byNode(found)
 		if len(nodes) < 2 {
-			return socket.Dial(ctx, address)
+			return socket.DialAny(ctx, found, port, perAddressDelay/2)
 		}
-		var own error // the first error; it comes from the requested node, so it matters more than later ones
-		for n := range nodes {
-			at := net.JoinHostPort(nodes[(i+n)%len(nodes)].String(), port)
-			conn, err := socket.DialTimeout(ctx, at, perAddressTimeout)
-			if err == nil {
-				return conn, nil
-			}
-			own = cmp.Or(own, err)
-		}
-		return nil, own
+		return socket.DialAny(ctx, socket.Interleave(nodes, other, i), port, perAddressDelay)
 	}
 }
 
-// nodes returns one address for each node behind a host name, or nil if the host is an IP address. It uses
-// the address family that has more addresses. It sorts them, because name servers rotate their answers.
-func (l lookup) nodes(ctx context.Context, host string) []netip.Addr {
-	if _, err := netip.ParseAddr(host); err == nil {
-		return nil
+func (n *Names) find(ctx context.Context, host string) ([]netip.Addr, error) {
+	if n.lookup != nil {
+		return n.lookup(ctx, host)
 	}
-	found, err := l(ctx, host)
-	if err != nil {
-		return nil // dialing the name will report the error
+	return n.resolver.Lookup(ctx, host)
+}
+
+// splitName splits an address if its host is a name that the system resolves.
+func splitName(address string) (host, port string, ok bool) {
+	host, port, _ = net.SplitHostPort(address)
+	_, err := netip.ParseAddr(host)
+	return host, port, host != "" && err != nil && socket.Replacement() == nil
+}
+
+// byNode returns one address for each node, from the family that has more addresses, and those of the other
+// family. It sorts them, because name servers rotate their answers.
+func byNode(found []netip.Addr) (nodes, other []netip.Addr) {
+	nodes, other = socket.Families(slices.Compact(slices.SortedFunc(slices.Values(found), netip.Addr.Compare)))
+	if len(other) > len(nodes) {
+		return other, nodes
 	}
-	var v4, v6 []netip.Addr
-	for _, ip := range found {
-		ip = ip.Unmap()
-		if ip.Is4() {
-			v4 = append(v4, ip)
-		} else {
-			v6 = append(v6, ip)
-		}
-	}
-	longer := v4
-	if len(v6) > len(v4) {
-		longer = v6
-	}
-	slices.SortFunc(longer, netip.Addr.Compare)
-	return slices.Compact(longer)
+	return nodes, other
 }

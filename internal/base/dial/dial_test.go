@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-func names(of map[string][]string) lookup {
-	return func(_ context.Context, host string) ([]netip.Addr, error) {
+func names(of map[string][]string) *Names {
+	return &Names{lookup: func(_ context.Context, host string) ([]netip.Addr, error) {
 		texts, ok := of[host]
 		if !ok {
 			return nil, errors.New("no such host")
@@ -20,7 +20,7 @@ func names(of map[string][]string) lookup {
 			found = append(found, netip.MustParseAddr(text))
 		}
 		return found, nil
-	}
+	}}
 }
 
 func TestCount(t *testing.T) {
@@ -29,7 +29,7 @@ func TestCount(t *testing.T) {
 		"one": {"127.0.0.1"}, "both": {"::1", "127.0.0.1"}, "writ": {"127.0.0.3", "127.0.0.1", "127.0.0.2", "127.0.0.1"}, "six": {"::2", "127.0.0.1", "::3"},
 	})
 	for address, want := range map[string]int{"one:1": 1, "both:1": 1, "writ:1": 3, "six:1": 2, "nowhere:1": 1, "127.0.0.1:1": 1, "[::1]:1": 1, "no port": 1} {
-		if got := l.count(t.Context(), address); got != want {
+		if got := l.Counts(t.Context(), []string{address})[0]; got != want {
 			t.Errorf("%s stands for %d nodes, want %d", address, got, want)
 		}
 	}
@@ -53,7 +53,7 @@ func TestNth(t *testing.T) {
 	for _, order := range [][]string{{"127.0.0.1", "127.0.0.2", "127.0.0.3"}, {"127.0.0.3", "127.0.0.1", "127.0.0.2"}} {
 		l := names(map[string][]string{"writ": order})
 		for i, want := range []string{"127.0.0.1", "127.0.0.3", "127.0.0.3"} { // nobody listens at 127.0.0.2
-			conn, err := l.nth(i)(t.Context(), net.JoinHostPort("writ", strconv.Itoa(port)))
+			conn, err := l.Nth(i)(t.Context(), net.JoinHostPort("writ", strconv.Itoa(port)))
 			if err != nil {
 				t.Fatal(err)
 			}

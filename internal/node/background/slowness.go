@@ -41,6 +41,7 @@ func WatchSlowness(ctx context.Context, n *localnode.Node, p *localnode.Parts, s
 		own.Sync = work.syncToCompare(m.Sync)
 		callsWait := (callsSlow() || m.Sync >= disk.SlowCall) && !work.explains(m.Sync)
 
+		n.Slowness.NoteLargePacketLoss(n.Mesh.LosingLargePackets())
 		before := n.Slowness.Status()
 		messages := n.Slowness.Observe(now, own, m.Links)
 		for _, peer := range slices.Sorted(maps.Keys(messages)) {

@@ -114,7 +114,7 @@ func (w *Watcher) observe() guarantee.Observation {
 	n := w.node
 	o := guarantee.Observation{
 		Node: n.ID, Disk: n.Disk.Reason(), Clock: n.Clocks.Status().Problem, Audits: n.Auditor.Views(), Sinks: n.Sinks.Statuses(),
-		BrokenLinks: n.Mesh.Broken(), Kinds: n.Schemas.Reason(),
+		BrokenLinks: n.Mesh.Broken(), LargePacketLoss: n.Slowness.LargePacketLoss(), Kinds: n.Schemas.Reason(),
 	}
 	p := n.Parts()
 	if p == nil {

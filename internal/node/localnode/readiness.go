@@ -108,6 +108,11 @@ func (n *Node) unready(p *Parts, placed []*nodev1.ShardPlacement) Readiness {
 	if reason := n.Gossip.CutOff(n.needed(p)); reason != "" {
 		r.Reasons["gossip"] = reason
 	}
+	if p == nil || r.Reasons["gossip"] != "" {
+		if advice := n.Gossip.AddressAdvice(); advice != "" {
+			r.Reasons["network"] = advice
+		}
+	}
 	if p == nil {
 		part := "formation"
 		if _, _, lost := n.Identity.Loss(); lost {

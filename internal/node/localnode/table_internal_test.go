@@ -9,7 +9,7 @@ import (
 
 func tableOfN1(t *testing.T) *Table {
 	t.Helper()
-	gossip, err := membership.Start(membership.Config{
+	gossip, err := membership.Start(t.Context(), membership.Config{
 		Self: membership.Member{Name: "n1", Incarnation: "1", ClusterID: "c"}, Cluster: "test", Bind: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {

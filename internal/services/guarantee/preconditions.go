@@ -63,6 +63,8 @@ type Observation struct {
 	Replicate int // the number of replicas that each shard should have
 	// BrokenLinks lists this node's links to the live nodes that it cannot reach directly, ordered by node.
 	BrokenLinks []*nodev1.Link
+	// LargePacketLoss lists the nodes whose link with this one loses large packets.
+	LargePacketLoss []string
 	// Others lists the problems that the guarantee does not depend on.
 	Others []*writv1.Problem
 }
@@ -250,6 +252,9 @@ func replicasComplete(o Observation) (list problems) {
 
 func nodesConnected(o Observation) problems {
 	var reasons []string
+	for _, node := range o.LargePacketLoss {
+		reasons = append(reasons, fmt.Sprintf("the link between %s and %s loses large packets: check the MTU of its path", min(o.Node, node), max(o.Node, node)))
+	}
 	for i, l := range o.BrokenLinks {
 		alike := func(j int) bool {
 			return j >= 0 && j < len(o.BrokenLinks) && o.BrokenLinks[j].GetTo() == l.GetTo() && o.BrokenLinks[j].GetVia() == l.GetVia()

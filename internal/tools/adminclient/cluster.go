@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"io"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,6 +14,8 @@ import (
 
 	"writ/actors/client"
 	"writ/internal/api/auth"
+	"writ/internal/base/dial"
+	"writ/internal/base/platform/socket"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -41,8 +44,9 @@ type Cluster struct {
 	Private bool
 	notice  notice
 	// unanswered is called with the number of attempts so far whenever a client from [Cluster.Client] fails
-	// to reach a node. It may be nil.
-	unanswered func(attempts int)
+	// to reach a node, and with whether it is still connecting to that node. It may be nil.
+	unanswered func(attempts int, connecting bool)
+	names      dial.Names
 
 	mu      sync.Mutex
 	closers []io.Closer
@@ -108,7 +112,7 @@ func (c *Cluster) Client() (*client.Client, error) {
 		Troubled: func(e *client.Error) {
 			c.notice.retrying(Readable(&client.Error{Message: e.Message}))
 			if e.Reason == "" && c.unanswered != nil {
-				c.unanswered(e.Attempts)
+				c.unanswered(e.Attempts, strings.HasSuffix(e.Message, dial.StillConnecting))
 			}
 		},
 	})
@@ -124,14 +128,21 @@ func (c *Cluster) Answered() { c.notice.cancel() }
 
 // WithTimeout returns a context that limits one call made with [Cluster.Client]. A timeout of 0 selects the
 // default: one minute, which is long enough for an election, or only ConnectTimeout if no node answers at
-// all.
+// all. A slow lookup or handshake still gets its time.
 func (c *Cluster) WithTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if timeout != 0 {
 		return context.WithTimeout(ctx, timeout)
 	}
 	ctx, giveUp := context.WithCancelCause(ctx)
 	began := time.Now()
-	c.unanswered = func(attempts int) {
+	var slow atomic.Bool
+	c.unanswered = func(attempts int, connecting bool) {
+		if connecting {
+			slow.Store(true)
+		}
+		if slow.Load() && time.Since(began) <= socket.ConnectTimeout {
+			return
+		}
 		if attempts > 2*len(c.Addresses) && time.Since(began) > ConnectTimeout {
 			giveUp(context.DeadlineExceeded)
 		}

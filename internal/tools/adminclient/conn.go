@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"time"
@@ -16,6 +15,7 @@ import (
 
 	"writ/internal/api/route"
 	"writ/internal/base/dial"
+	"writ/internal/base/platform/socket"
 	"writ/internal/base/shardwalk"
 	"writ/internal/base/util/longlock"
 	"writ/internal/base/util/pause"
@@ -26,7 +26,9 @@ import (
 const (
 	// ConnectTimeout is how long the nodes are tried in turn before connecting fails.
 	ConnectTimeout = 5 * time.Second
+	// probeTimeout limits a probe. A node that has not connected by then is raced against the next.
 	probeTimeout   = 5 * time.Second
+	lookupWait     = time.Second
 	connectBackoff = 250 * time.Millisecond
 	// maxResponseBytes is the size limit for responses. gRPC's default limit is too small for the largest
 	// events.
@@ -245,15 +247,16 @@ func (c *Conn) Close() error {
 // endpoint is one node to connect to. A single configured address can resolve to several endpoints.
 type endpoint struct {
 	address string
-	dial    func(context.Context, string) (net.Conn, error)
+	dial    dial.Func
 }
 
+// endpoints lists the nodes. A name whose lookup is slow counts as one node for now.
 func (c *Cluster) endpoints(ctx context.Context) (all []endpoint) {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, lookupWait)
 	defer cancel()
-	for _, address := range c.Addresses {
-		for nth := range dial.Count(ctx, address) {
-			all = append(all, endpoint{address, dial.Nth(nth)})
+	for i, count := range c.names.Counts(ctx, c.Addresses) {
+		for nth := range count {
+			all = append(all, endpoint{c.Addresses[i], c.names.Nth(nth)})
 		}
 	}
 	return all
@@ -270,21 +273,17 @@ func (c *Cluster) connect(ctx context.Context, first int, probe Probe) (*nodeCon
 		if len(all) == 0 {
 			return nil, errors.New("no node address is given")
 		}
-		var errs []error
+		conn, errs := c.race(ctx, all, first, probe)
+		if conn != nil {
+			return conn, nil
+		}
 		hopeless := true
-		for i := range all {
-			index := (first + i) % len(all)
-			conn, err := c.try(ctx, all[index], probe)
-			if err == nil {
-				conn.index = index
-				return conn, nil
-			}
-			if !Unreachable(err) && status.Code(err) != codes.Unavailable {
+		for _, err := range errs {
+			if isFinal(err) {
 				return nil, err
 			}
 			failure, ok := errors.AsType[*dial.Error](err)
 			hopeless = hopeless && ok && failure.Misconfigured()
-			errs = append(errs, err)
 		}
 		if last != nil && ctx.Err() != nil {
 			return nil, last
@@ -302,32 +301,90 @@ func (c *Cluster) connect(ctx context.Context, first int, probe Probe) (*nodeCon
 	}
 }
 
+func isFinal(err error) bool { return !Unreachable(err) && status.Code(err) != codes.Unavailable }
+
+// race makes one pass over the nodes, and returns the first that passes the probe. It ends early with a final error.
+// Several nodes may be connecting at a time, but only one is probed.
+func (c *Cluster) race(ctx context.Context, all []endpoint, first int, probe Probe) (*nodeConn, []error) {
+	var probing longlock.Mutex
+	var decided bool
+	var final error
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	conn, errs := socket.Race(ctx, len(all), probeTimeout, func(ctx context.Context, i int) (*nodeConn, error) {
+		index := (first + i) % len(all)
+		conn, err := c.open(ctx, all[index])
+		probing.Lock()
+		defer probing.Unlock()
+		switch {
+		case decided && err == nil:
+			return nil, errors.Join(context.Canceled, conn.Close())
+		case decided:
+			return nil, err
+		case err == nil:
+			conn.index = index
+			err = conn.pass(ctx, probe)
+		}
+		decided = err == nil || isFinal(err)
+		if decided && err != nil {
+			final = err
+			cancel()
+		}
+		return conn, err
+	})
+	if errs != nil && final != nil {
+		return nil, []error{final}
+	}
+	return conn, errs
+}
+
+// open connects to one node. If that fails at once, the first call on the connection tells why.
+func (c *Cluster) open(ctx context.Context, at endpoint) (*nodeConn, error) {
+	conn, err := c.dial(at)
+	if err != nil || dial.Await(ctx, conn.ClientConn, socket.ConnectTimeout) || ctx.Err() != nil {
+		return conn, err
+	}
+	_ = conn.Close()
+	return nil, silence(at.address, socket.ConnectTimeout, status.Error(codes.DeadlineExceeded, "no connection"))
+}
+
+func silence(address string, limit time.Duration, err error) error {
+	return &callError{text: fmt.Sprintf("no node answers at %s: no response within %v", address, limit), err: err}
+}
+
 // try connects to one node and probes it.
 func (c *Cluster) try(ctx context.Context, at endpoint, probe Probe) (*nodeConn, error) {
 	conn, err := c.dial(at)
 	if err != nil {
 		return nil, err
 	}
+	return conn, conn.pass(ctx, probe)
+}
+
+// pass probes the node, and closes the connection if that fails.
+func (n *nodeConn) pass(ctx context.Context, probe Probe) error {
 	probeCtx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	if err = probe(probeCtx, conn); err == nil {
-		return conn, nil
+	err := probe(probeCtx, n)
+	if err == nil {
+		return nil
 	}
-	_ = conn.Close()
+	_ = n.Close()
 	if end, ok := ctx.Deadline(); ok && time.Now().After(end) {
 		// gRPC can notice the deadline before the context does. Wait for the context, so that the timeout is
 		// not blamed on the node.
 		<-ctx.Done()
 	}
 	if status.Code(err) == codes.DeadlineExceeded && ctx.Err() == nil {
-		err = &callError{text: fmt.Sprintf("no node answers at %s: no response within %v", at.address, probeTimeout), err: err}
+		return silence(n.address, probeTimeout, err)
 	}
-	return nil, err
+	return err
 }
 
 // nodeConn is the connection to one node. It adds the token to calls and makes their errors readable.
 type nodeConn struct {
 	*grpc.ClientConn
+	address string
 	monitor *dial.Monitor
 	token   string
 	index   int // the node's position in the cluster's list of endpoints
@@ -345,7 +402,7 @@ func (c *Cluster) dial(at endpoint) (*nodeConn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("address %q: %w", at.address, err)
 	}
-	return &nodeConn{ClientConn: conn, monitor: monitor, token: c.Token}, nil
+	return &nodeConn{ClientConn: conn, address: at.address, monitor: monitor, token: c.Token}, nil
 }
 
 func (n *nodeConn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {

@@ -13,6 +13,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"writ/internal/base/util/pgdial"
 )
 
 const (
@@ -51,18 +53,18 @@ func openDatabase(ctx context.Context, url, schema string) (*database, error) {
 		config.MaxConns = maxConnections
 	}
 	conn := config.ConnConfig
-	if conn.ConnectTimeout == 0 {
-		conn.ConnectTimeout = 10 * time.Second
-	}
-	conn.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe // named statements would fail behind a pooler
+	db := &database{schema: schema, watchEvery: abandonedAfter / watchReads}
+	pgdial.Configure(&conn.Config)
+	pgdial.CloseIfLost(&conn.Config, func() { db.pool.Reset() }) // the idle connections may have met the same fate
+	conn.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe   // named statements would fail behind a pooler
 	conn.RuntimeParams["client_encoding"] = "UTF8"
 	if conn.RuntimeParams["application_name"] == "" {
 		conn.RuntimeParams["application_name"] = "writ mirror"
 	}
 	conn.OnNotice = noteCanceledWait
 	config.BeforeConnect = followCertificates(url, &conn.Config)
-	pool, err := pgxpool.NewWithConfig(ctx, config)
-	return &database{pool: pool, schema: schema, watchEvery: abandonedAfter / watchReads}, err
+	db.pool, err = pgxpool.NewWithConfig(ctx, config)
+	return db, err
 }
 
 // followCertificates returns a hook that gives each new connection the last good content of the certificate files.

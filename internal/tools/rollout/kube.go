@@ -16,6 +16,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"writ/internal/base/platform/socket"
 )
 
 const (
@@ -46,7 +48,7 @@ func InCluster() (*Kube, error) {
 	roots.AppendCertsFromPEM(authority) // without a certificate, each call fails and says so
 	return &Kube{
 		server: "https://" + net.JoinHostPort(host, port), namespace: strings.TrimSpace(string(namespace)), tokenFile: accountDir + "token",
-		client: &http.Client{Timeout: callTimeout, Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}},
+		client: &http.Client{Timeout: callTimeout, Transport: &http.Transport{DialContext: socket.DialHTTP, TLSClientConfig: &tls.Config{RootCAs: roots}}},
 	}, nil
 }
 

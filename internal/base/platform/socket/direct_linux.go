@@ -8,7 +8,6 @@ import (
 	"net"
 	"os"
 	"syscall"
-	"time"
 	"unsafe"
 )
 
@@ -91,10 +90,5 @@ func (c *directConn) failure(op string, waiting error, errno syscall.Errno) erro
 // CloseWrite lets package http end a response in good order before it closes the connection.
 func (c *directConn) CloseWrite() error { return c.Conn.(*net.TCPConn).CloseWrite() }
 
-// SetUserTimeout ends the connection when sent data stays unacknowledged for that long, if the kernel supports it.
-func (c *directConn) SetUserTimeout(timeout time.Duration) {
-	const tcpUserTimeout = 18 // not from x/sys, so that package connectors needs no other module
-	_ = c.raw.Control(func(fd uintptr) {
-		_ = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, tcpUserTimeout, int(timeout.Milliseconds()))
-	})
-}
+// SyscallConn implements syscall.Conn.
+func (c *directConn) SyscallConn() (syscall.RawConn, error) { return c.raw, nil }

@@ -7,7 +7,6 @@ import (
 	"context"
 	"net"
 	"sync/atomic"
-	"time"
 )
 
 // Network is a replacement for the operating system's network.
@@ -55,31 +54,4 @@ type listener struct{ net.Listener }
 func (l listener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
 	return direct(conn), err
-}
-
-// Dial connects to a TCP address.
-func Dial(ctx context.Context, address string) (net.Conn, error) {
-	return DialTimeout(ctx, address, 0)
-}
-
-// DialHTTP is Dial in the form of http.Transport.DialContext.
-func DialHTTP(ctx context.Context, _, address string) (net.Conn, error) { return Dial(ctx, address) }
-
-// DialTimeout is Dial with a time limit. A timeout of 0 means no limit.
-func DialTimeout(ctx context.Context, address string, timeout time.Duration) (net.Conn, error) {
-	origin, _ := ctx.Value(originKey{}).(string)
-	n := Replacement()
-	if n == nil {
-		conn, err := (&net.Dialer{Timeout: timeout}).DialContext(ctx, "tcp", address)
-		if origin != "" { // leave the scheduling of users' programs alone
-			conn = direct(conn)
-		}
-		return conn, err
-	}
-	if timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, timeout)
-		defer cancel()
-	}
-	return n.Dial(ctx, origin, address)
 }

@@ -6,7 +6,6 @@ package httponce
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"net/http/httptrace"
 	"sync/atomic"
@@ -29,7 +28,7 @@ func Context(parent context.Context) context.Context {
 			}
 			cancel(ErrLost)
 			// HTTP/1 writes before it looks at the context. HTTP/2 does not, and other requests share its connection.
-			if secure, ok := info.Conn.(*tls.Conn); !ok || secure.ConnectionState().NegotiatedProtocol != "h2" {
+			if !isHTTP2(info.Conn) {
 				_ = info.Conn.Close()
 			}
 		},

@@ -23,30 +23,43 @@ const maxTries = 8
 var unprocessed = regexp.MustCompile(`^[^"]*(Transport received (Server's graceful shutdown GOAWAY|GOAWAY from server)|stream ID \d+; REFUSED_STREAM)`)
 
 // Transport repeats a request only if the server has certainly not processed it. To learn why a try has failed, it makes
-// the request look to net/http like one that cannot be repeated.
+// the request look to net/http like one that cannot be repeated. It also keeps requests off connections that are lost, and
+// off dead addresses.
 //
 // A custom Base keeps Request.GetBody, which it may need to sign a request or to renew a token. net/http then starts a
 // repetition without saying why. [Context] stops that, and the outcome is unknown.
 type Transport struct {
 	// Base defaults to http.DefaultTransport.
 	Base http.RoundTripper
-	// Unprocessed is called after each try that has got a connection, but has certainly had no effect.
+	// Unprocessed is called after each try that has got a connection, but has certainly had no effect. It may be nil.
 	Unprocessed func(*http.Request)
 }
 
 // RoundTrip implements http.RoundTripper.
 func (t Transport) RoundTrip(request *http.Request) (*http.Response, error) {
-	body := request.Body
-	for n := 1; ; n++ {
-		response, safe, err := t.try(request, body)
-		if !safe {
-			return response, err
+	body, way := request.Body, &route{base: cmp.Or(t.Base, http.DefaultTransport)}
+	for refusals := 0; ; {
+		r := try(request, body, way)
+		if !r.safe {
+			return r.response, r.err
 		}
-		t.Unprocessed(request)
-		if n == maxTries || hasBody(request) && request.GetBody == nil || !pause.For(request.Context(), pause.Nth(n, 5*time.Millisecond, time.Second)) {
-			return nil, err
+		if r.connected && t.Unprocessed != nil {
+			t.Unprocessed(request)
 		}
-		if hasBody(request) {
+		wait := time.Millisecond // for net/http to retire the connection
+		if !r.diverted {
+			refusals++
+			wait = pause.Nth(refusals, 5*time.Millisecond, time.Second)
+		}
+		canResend := !hasBody(request) || request.GetBody != nil || r.bodyKept
+		if refusals == maxTries || r.deadEnd || !canResend || !pause.For(request.Context(), wait) {
+			if r.diverted && hasBody(request) && request.GetBody == nil {
+				_ = body.Close()
+			}
+			return nil, r.err
+		}
+		if hasBody(request) && request.GetBody != nil {
+			var err error
 			if body, err = request.GetBody(); err != nil {
 				return nil, err
 			}
@@ -54,14 +67,29 @@ func (t Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 	}
 }
 
+// result is the outcome of one try.
+type result struct {
+	response  *http.Response
+	err       error
+	connected bool
+	// safe is set if the try has failed, and the request may be sent again.
+	safe bool
+	// diverted is set if the try was cancelled in favor of another connection, and deadEnd if there can be none.
+	diverted, deadEnd bool
+	// bodyKept is set if the body is still open and unread.
+	bodyKept bool
+}
+
 func hasBody(r *http.Request) bool { return r.Body != nil && r.Body != http.NoBody }
 
-// try sends a request at most once. safe is set if it has failed, and may be sent again.
-func (t Transport) try(request *http.Request, body io.ReadCloser) (_ *http.Response, safe bool, _ error) {
+// try sends a request at most once.
+func try(request *http.Request, body io.ReadCloser, way *route) result {
 	var once *http.Request
 	var connected, answered atomic.Bool
 	var written atomic.Int32
-	ctx := httptrace.WithClientTrace(Context(request.Context()), &httptrace.ClientTrace{
+	repeatable := !hasBody(request) || request.GetBody != nil
+	ctx, watch := way.watch(Context(request.Context()), repeatable)
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GotConn:              func(httptrace.GotConnInfo) { connected.Store(true) },
 		GotFirstResponseByte: func() { answered.Store(true) },
 		WroteHeaders:         func() { written.Add(1) },
@@ -73,13 +101,18 @@ func (t Transport) try(request *http.Request, body io.ReadCloser) (_ *http.Respo
 		},
 	})
 	once = request.WithContext(ctx)
-	once.Body = body
-	base := cmp.Or(t.Base, http.DefaultTransport)
-	_, plain := base.(*http.Transport)
+	once.Body, once.Close = body, once.Close || way.retire
+	kept := &keptBody{ReadCloser: body, watch: watch}
+	if !repeatable {
+		once.Body = kept
+	}
+	_, plain := way.base.(*http.Transport)
 	if plain {
 		once.GetBody = nil
 	}
-	response, err := base.RoundTrip(once)
+	response, err := way.base.RoundTrip(once)
+	again := way.end(watch, err == nil, err != nil && ctx.Err() == nil)
+	r := result{response: response, err: err, connected: connected.Load()}
 	switch {
 	case err == nil && response != nil:
 		if response.Request == once {
@@ -87,10 +120,12 @@ func (t Transport) try(request *http.Request, body io.ReadCloser) (_ *http.Respo
 		}
 	case err == nil: // http.Client reports it
 	case errors.Is(context.Cause(ctx), ErrLost):
-		err = ErrLost
+		r.err = ErrLost
+	case watch.diverted() && (written.Load() == 0 || errors.Is(context.Cause(ctx), errSlowAddress)):
+		r.err, r.safe, r.diverted, r.deadEnd, r.bodyKept = context.Cause(ctx), true, true, !again, !kept.read.Load()
 	case ctx.Err() == nil && connected.Load() && !answered.Load():
 		// A custom transport may return before it has stopped writing
-		safe = written.Load() == 0 && plain || written.Load() <= 1 && unprocessed.MatchString(err.Error())
+		r.safe = written.Load() == 0 && plain || written.Load() <= 1 && unprocessed.MatchString(err.Error())
 	}
-	return response, safe, err
+	return r
 }

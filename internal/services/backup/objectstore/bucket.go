@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"writ/internal/base/util/awsauth"
+	"writ/internal/base/util/httponce"
 )
 
 const (
@@ -77,7 +78,7 @@ func openBucket(place string, env func(string) string, remark func(string)) (Sto
 		return nil, err
 	}
 	b.client = http.Client{
-		Transport: settings.Transport, Timeout: requestTimeout,
+		Transport: httponce.Transport{Base: settings.Transport}, Timeout: requestTimeout,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	// The SDK reads these variables too, but keeps the line break with which a Secret's value often ends.

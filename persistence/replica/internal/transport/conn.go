@@ -8,6 +8,7 @@ import (
 	"net"
 	"time"
 
+	"writ/internal/base/platform/socket"
 	"writ/internal/base/util/pause"
 	"writ/sharding"
 )
@@ -39,7 +40,7 @@ func (t *Transport) serve(conn net.Conn) {
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
-	switch peer, err := receive(conn, t.checkHello, time.Now().Add(t.config.DialTimeout)); {
+	switch peer, err := receive(conn, t.checkHello, time.Now().Add(max(t.config.DialTimeout, socket.ConnectTimeout))); {
 	case errors.Is(err, errOlderPeer):
 		t.Warn("connection refused", peer.from.Node, err)
 	case err != nil:
@@ -66,21 +67,29 @@ func (t *Transport) checkHello(peer hello) error {
 	return nil
 }
 
-// dial connects to a server's node. The connection is closed when the context ends.
-func (t *Transport) dial(ctx context.Context, to sharding.Server, purpose byte) (idleTimeoutConn, error) {
-	addr, ok := t.config.Resolve(to.Node)
-	if !ok {
-		return idleTimeoutConn{}, errors.New("its address is not known")
-	}
-	deadline := time.Now().Add(t.config.DialTimeout)
-	dialing, cancel := context.WithDeadline(ctx, deadline)
-	defer cancel()
-	conn, err := t.config.Dial(dialing, addr)
+// dial connects to a server's node. The connection is closed when the context ends. If an attempt takes longer than
+// DialTimeout, dial calls overdue, and makes another while the first continues.
+func (t *Transport) dial(ctx context.Context, to sharding.Server, purpose byte, overdue func()) (idleTimeoutConn, error) {
+	conn, err := socket.Hedge(ctx, t.config.DialTimeout, func(ctx context.Context, attempt int) (net.Conn, error) {
+		if attempt > 0 {
+			overdue()
+		}
+		addr, ok := t.config.Resolve(to.Node)
+		if !ok {
+			return nil, errors.New("its address is not known")
+		}
+		conn, err := t.config.Dial(ctx, addr)
+		if err != nil {
+			return nil, err
+		}
+		greeting := hello{t.config.ClusterID, t.config.Self, to, purpose, t.config.Format()}
+		return conn, socket.Handshake(ctx, conn, func() error { return sendHello(conn, greeting, time.Time{}) })
+	})
 	if err != nil {
 		return idleTimeoutConn{}, err
 	}
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
-	return idleTimeoutConn{conn, t.config.IdleTimeout}, sendHello(conn, hello{t.config.ClusterID, t.config.Self, to, purpose, t.config.Format()}, deadline)
+	return idleTimeoutConn{conn, t.config.IdleTimeout}, nil
 }
 
 // Warn logs an error that concerns a node, at a limited rate. It does nothing if err is nil.

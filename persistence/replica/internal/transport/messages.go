@@ -27,6 +27,8 @@ const (
 	maxKeptBuffer = 4 << 20
 )
 
+var errSlow = errors.New("no answer yet")
+
 // Envelope is a Raft message with the group that it belongs to. On the wire it is a packet of four uvarints,
 // followed by the message: the shard, the epoch, and the replica generations of sender and receiver. The two
 // nodes are not included, because the connection's handshake identifies them.
@@ -83,24 +85,39 @@ type route struct {
 	appends, meta     bool
 }
 
+// outgoing is the sending end of a route. It has a goroutine and one connection.
+type outgoing struct {
+	queue    *syncutil.Queue[Envelope]
+	progress progress
+}
+
+// Delivers reports whether the entries that this node sends to a server keep arriving there, however slowly. It is false
+// if none have been sent lately.
+func (t *Transport) Delivers(to sharding.Server, shard uint32) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	out := t.outgoing[route{to.Node, to.Incarnation, true, shard == t.config.MetaShard}]
+	return out != nil && out.progress.steady()
+}
+
 // Send queues messages for their nodes. It never blocks.
 func (t *Transport) Send(messages []Envelope) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, m := range messages {
 		to := route{m.To.Node, m.To.Incarnation, m.Appends(), m.Appends() && m.Shard == t.config.MetaShard}
-		q := t.outgoing[to]
-		if q == nil {
-			q = syncutil.NewQueue[Envelope]()
-			t.outgoing[to] = q
-			go t.carry(to, q)
+		out := t.outgoing[to]
+		if out == nil {
+			out = &outgoing{queue: syncutil.NewQueue[Envelope]()}
+			t.outgoing[to] = out
+			go t.carry(to, out.queue, &out.progress)
 		}
-		q.Put(m)
+		out.queue.Put(m)
 	}
 }
 
 // carry opens one connection to a node, and sends the queued messages until the connection fails.
-func (t *Transport) carry(to route, q *syncutil.Queue[Envelope]) {
+func (t *Transport) carry(to route, q *syncutil.Queue[Envelope], keepalives io.Writer) {
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer func() {
 		cancel()
@@ -109,14 +126,17 @@ func (t *Transport) carry(to route, q *syncutil.Queue[Envelope]) {
 		delete(t.outgoing, to)
 	}()
 	peer := sharding.Server{Node: to.node, Incarnation: to.incarnation}
-	conn, err := t.dial(ctx, peer, forMessages)
+	conn, err := t.dial(ctx, peer, forMessages, func() {
+		q.Take() // they are stale
+		t.Warn("raft: a node cannot be reached", to.node, errSlow)
+	})
 	if err != nil {
 		t.Warn("raft: a node cannot be reached", to.node, err)
 		pause.For(ctx, redialPause)
 		return
 	}
 	go func() {
-		_, _ = io.Copy(io.Discard, conn) // returns when the peer closes the connection or stops sending keepalives
+		_, _ = io.Copy(keepalives, conn) // returns when the peer closes the connection or stops sending keepalives
 		cancel()
 	}()
 	kept := make([]byte, 0, 2*chunkBytes)
@@ -161,12 +181,13 @@ func (t *Transport) receive(ctx context.Context, conn net.Conn, peer hello) erro
 	}()
 	// Send keepalives, so that the sender notices a dead connection. Otherwise that would take minutes: the
 	// sender's small messages would not fill its socket buffer, and TCP would keep retrying.
+	in := &arrivals{Reader: conn}
 	go func() {
 		for pause.For(ctx, t.config.IdleTimeout/4) {
-			_, _ = conn.Write([]byte{0}) // if this fails, the read below fails too
+			_, _ = conn.Write([]byte{in.keepalive()}) // if this fails, the read below fails too
 		}
 	}()
-	r := bufio.NewReaderSize(conn, chunkBytes)
+	r := bufio.NewReaderSize(in, chunkBytes)
 	var packet bytes.Buffer
 	for {
 		var messages []Envelope

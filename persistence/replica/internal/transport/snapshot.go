@@ -49,7 +49,7 @@ func (t *Transport) Ask(ctx context.Context, o Offer) error {
 	ctx, cancel := context.WithCancel(ctx) // the context keeps the connection in memory until it ends
 	defer cancel()
 	o.DryRun = true
-	conn, err := t.dial(ctx, o.To, forSnapshot)
+	conn, err := t.dial(ctx, o.To, forSnapshot, func() {})
 	if err != nil {
 		return err
 	}
@@ -59,7 +59,7 @@ func (t *Transport) Ask(ctx context.Context, o Offer) error {
 // SendSnapshot sends a snapshot to a node and waits until the receiver has installed it or does not need it.
 // The connection is closed when ctx ends.
 func (t *Transport) SendSnapshot(ctx context.Context, to sharding.Server, o Offer, content io.Reader) error {
-	conn, err := t.dial(ctx, to, forSnapshot)
+	conn, err := t.dial(ctx, to, forSnapshot, func() {})
 	if err != nil {
 		return err
 	}

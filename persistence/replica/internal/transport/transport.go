@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"writ/persistence/replica/internal/syncutil"
 	"writ/sharding"
 )
 
@@ -21,7 +20,7 @@ type Config struct {
 	// Resolve returns the Raft address of a node. It is called at every dial.
 	Resolve func(node string) (addr string, ok bool)
 	Dial    func(ctx context.Context, addr string) (net.Conn, error)
-	// DialTimeout limits connecting and the handshake.
+	// DialTimeout is how long connecting and the handshake may take before another attempt joins them.
 	DialTimeout time.Duration
 	// IdleTimeout is how long a connection may go without data from the peer. It also limits each write,
 	// which is at most chunkBytes long.
@@ -63,13 +62,13 @@ type Transport struct {
 	warned sync.Map // the warnings that were logged recently; see Warn
 
 	mu       sync.Mutex
-	outgoing map[route]*syncutil.Queue[Envelope] // each has a goroutine and one connection
-	incoming map[string]int                      // the number of connections from each node
+	outgoing map[route]*outgoing
+	incoming map[string]int // the number of connections from each node
 }
 
 // New returns a transport whose connections end with ctx. It accepts none until [Transport.Accept] runs.
 func New(ctx context.Context, c Config) *Transport {
-	return &Transport{ctx: ctx, config: c, outgoing: map[route]*syncutil.Queue[Envelope]{}, incoming: map[string]int{}}
+	return &Transport{ctx: ctx, config: c, outgoing: map[route]*outgoing{}, incoming: map[string]int{}}
 }
 
 // Connected reports whether a connection that carries Raft messages to or from the given node is open or
