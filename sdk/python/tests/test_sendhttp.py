@@ -128,6 +128,16 @@ class SendHttpTest(unittest.TestCase):
         tls.load_cert_chain(f"{dir}/right", f"{dir}/right.key")
         self.serve(tls)
 
+    def test_tls_connection_is_kept_longer(self):
+        with tempfile.TemporaryDirectory() as dir:
+            self.serve_tls(dir)
+            context = ssl.create_default_context(cafile=f"{dir}/right")
+        self.send(context=context)
+        with patch("time.monotonic", return_value=1.0):
+            self.assertTrue(self.reuses(context=context))
+        with patch("time.monotonic", return_value=2.6):
+            self.assertIs(self.closed.get(timeout=60), self.seen[-1])
+
     def test_concurrent_calls_keep_the_connections_of_shared_contexts(self):
         with tempfile.TemporaryDirectory() as dir:
             self.serve_tls(dir)

@@ -8,6 +8,7 @@ from datetime import datetime
 from typing import TypeVar
 from uuid import UUID
 
+from . import _dial as dial
 from . import _requests as requests
 from ._context import Journal
 from ._kind import Command, Kind, Query
@@ -206,51 +207,63 @@ class AsyncClient:
     ) -> AsyncGenerator[Changes, None]:
         """Yields the changes to a kind or to one entity. See Client.watch."""
         watch = requests.Watch(self._cluster, kind, id, cursor, existing, self._timeout)
-        while True:
-            node, limit = watch.call.begin()
-            try:
-                with closing(await Connection.open(node, limit)) as connection:
-                    await within(MAX_SILENCE, connection.send(watch.call))
-                    while isinstance(event := await within(MAX_SILENCE, _next_event(connection, watch)), Changes):
-                        yield event
-                        watch.advance(event)
-                pauses = watch.call.refused(event)
-            except TransportError as error:
-                pauses = watch.call.failed(error)
-            await _sleep(pauses)
+        openings: dial.Openings[Connection] = dial.Openings()
+        with closing(openings):
+            while True:
+                node, limit = watch.call.begin()
+                try:
+                    with closing(await Connection.open(openings, watch.call, node, limit)) as connection:
+                        await within(MAX_SILENCE, connection.send(watch.call))
+                        while isinstance(event := await _next_event(connection, watch), Changes):
+                            yield event
+                            watch.advance(event)
+                    pauses = watch.call.refused(event)
+                except TransportError as error:
+                    pauses = watch.call.failed(error)
+                await _sleep(pauses)
 
     async def _run(self, request: Request[T], timeout: float | None = None) -> T:
         return await self._run_as(request, lambda result: result, timeout)
 
     async def _run_as(self, request: Request[T], convert: Callable[[T], U], timeout: float | None = None) -> U:
         call = Call(self._cluster, request, self._timeout if timeout is None else timeout)
-        while True:
-            try:
-                response = await self._attempt(call)
-            except TransportError as error:
-                await _sleep(call.failed(error))
-                continue
-            if result := call.result(response):
-                return call.decode(convert, result[0])
-            await _sleep(call.refused(response))
+        openings: dial.Openings[Connection] = dial.Openings()
+        with closing(openings):
+            while True:
+                try:
+                    response = await self._attempt(call, openings)
+                except TransportError as error:
+                    await _sleep(call.failed(error))
+                    continue
+                if result := call.result(response):
+                    return call.decode(convert, result[0])
+                await _sleep(call.refused(response))
 
-    async def _attempt(self, call: Call[T]) -> Response:
+    async def _attempt(self, call: Call[T], openings: dial.Openings[Connection]) -> Response:
         node, limit = call.begin()
         pool, connection = await self._pools.of_running_loop(), None
         try:
-            connection = pool.take(node) or await Connection.open(node, limit)
+            idle = None if call.needs_new_connection else pool.take(node)
+            connection = idle or await Connection.open(openings, call, node, limit)
             response = await within(limit, connection.exchange(call))
             call.check_subject(response)
-        except BaseException:
+        except BaseException as error:
             call.unanswered()  # also if the caller's own timeout has cancelled the task
             if connection:
                 connection.close()
+            if connection and isinstance(error, TransportError):
+                dial.suspect(connection.peer)
+                pool.discard(connection.node)
             raise
         pool.put(connection)
         return response
 
 
 async def _next_event(connection: Connection, watch: requests.Watch) -> Changes | Response:
+    return await within(MAX_SILENCE, _read_event(connection, watch))
+
+
+async def _read_event(connection: Connection, watch: requests.Watch) -> Changes | Response:
     if connection.status != 200:
         return await connection.read()
     while True:

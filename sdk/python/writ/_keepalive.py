@@ -16,7 +16,8 @@ from typing import NamedTuple
 
 _MAX_IDLE = 256
 # An idle connection blocks a server that has one thread, and a request that crosses the server's close is in doubt.
-_IDLE_SECONDS = 0.2
+# A TLS connection is kept longer, because it costs more to replace.
+_IDLE_SECONDS, _IDLE_SECONDS_TLS = 0.2, 1.5
 _SWEEP_PAUSE = 0.02
 
 
@@ -83,7 +84,8 @@ def close_others(destination: Destination, spared: Container[object] = ()) -> No
 def put(destination: Destination, sock: socket.socket, reusable: bool) -> None:
     wakeups = _wakeups.get(os.getpid())
     if reusable and wakeups and len(_idle) < _MAX_IDLE:
-        _idle[sock] = destination, time.monotonic() + _IDLE_SECONDS
+        seconds = _IDLE_SECONDS_TLS if isinstance(sock, ssl.SSLSocket) else _IDLE_SECONDS
+        _idle[sock] = destination, time.monotonic() + seconds
         if wakeups.empty():
             wakeups.put(None)
     else:

@@ -8,9 +8,10 @@ import ssl
 import struct
 import threading
 from collections.abc import Mapping
-from contextlib import suppress
-from typing import IO, TYPE_CHECKING, Literal, TypedDict, cast
+from contextlib import closing, suppress
+from typing import IO, TYPE_CHECKING, Literal, NamedTuple, TypedDict, cast
 
+from . import _dial as dial
 from . import _protocol as wire
 from ._retry import Node, log, parse_object
 from ._tls import context_of
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
 _SIZES = struct.Struct(">II")
 _MAX_FRAME, _MAX_HEADER, _MAX_COMMAS = 32 << 20, 4 << 20, 1 << 18
 _MAX_SILENCE = 15.0
+_CONNECT_PATIENCE = 5.0
 _SPANS = frozenset(("data", "state", "key", "from", "to", "body"))
 
 
@@ -119,6 +121,29 @@ class _TlsReader(io.RawIOBase):
                     raise TimeoutError("the node is silent")
 
 
+class _Connection(NamedTuple):
+    sock: socket.socket
+    peer: dial.Peer
+
+    def close(self) -> None:
+        self.sock.close()
+
+
+def _connect(node: Node, server_name: str) -> _Connection:
+    """Makes another attempt whenever the earlier ones are slow, so that a node that has moved is found."""
+    tls = context_of(node.tls) if node.tls else None
+    openings: dial.Openings[_Connection] = dial.Openings()
+
+    def connect() -> _Connection:
+        return _Connection(*dial.connect_node(node.host, node.port, tls, server_name))
+
+    with closing(openings):
+        for _ in range(int(dial.CONNECT_TIMEOUT / _CONNECT_PATIENCE) - 1):
+            with suppress(TimeoutError):
+                return openings.open(connect, _CONNECT_PATIENCE)
+        return openings.open(connect, _CONNECT_PATIENCE)
+
+
 class Link:
     """Its methods raise OSError or ValueError, after which the connection is useless. Any thread may send."""
 
@@ -127,10 +152,7 @@ class Link:
         self.takes_calls = True  # false if the worker was stopping when it connected
         self.closed = False
         self.report_due = threading.Event()  # wakes the thread that reports the worker's state
-        self._socket = socket.create_connection((node.host, node.port), timeout=5)
-        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        if node.tls:
-            self._socket = context_of(node.tls).wrap_socket(self._socket, server_hostname=server_name)
+        self._socket, self._peer = _connect(node, server_name)
         self._socket.settimeout(_MAX_SILENCE)
         self._lock = threading.Lock()
         self._reader = (
@@ -149,8 +171,10 @@ class Link:
         host = f"[{node.host}]" if ":" in node.host else node.host
         fields = {**headers, "Host": f"{host}:{node.port}", "Connection": "Upgrade", "Upgrade": "writ-worker/1"}
         lines = [f"GET {node.prefix}/worker?{query} HTTP/1.1", *(f"{k}: {v}" for k, v in fields.items()), "", ""]
+        dial.suspect(self._peer, after=_CONNECT_PATIENCE)  # a frozen node still accepts connections
         self._socket.sendall("\r\n".join(lines).encode())
         status, length = self._reader.readline(4096).decode("latin-1").strip().partition(" ")[2], 0
+        dial.acquit(self._peer)
         while line := self._reader.readline(4096).strip().lower():
             if line.startswith(b"content-length:"):
                 length = int(line.partition(b":")[2])

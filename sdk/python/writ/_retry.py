@@ -164,6 +164,8 @@ class Call(Generic[T]):
             raise ValueError(f"the timeout is {timeout}: give a positive number of seconds")
         self.request = request
         self.headers = {**cluster.headers, **request.headers}
+        self.needs_new_connection = False
+        """Set once an attempt has got no answer, because the idle connections may have met the same fate."""
         self._cluster = cluster
         self._index = cluster.preferred
         self._deadline = time.monotonic() + timeout
@@ -183,6 +185,11 @@ class Call(Generic[T]):
         self._attempts += 1
         self._attempt_began = time.monotonic()
         return self._cluster.nodes[self._index], max(0.001, min(self._attempt_limit, self._deadline - time.monotonic()))
+
+    def connected_to(self, node: Node) -> None:
+        """Continues the attempt on a node, whose slow connection may be from an earlier attempt."""
+        if self._cluster.nodes[self._index] != node:
+            self._index = self._cluster.nodes.index(node)
 
     def check_subject(self, response: Response) -> None:
         """Raises TransportError if the response belongs to another request. A node of 0.4.0 does not say."""
@@ -242,6 +249,7 @@ class Call(Generic[T]):
         self._in_doubt |= error.sent
         self.unanswered()
         if error.sent:
+            self.needs_new_connection = True
             self._attempt_limit = min(2 * self._attempt_limit, MAX_ATTEMPT)
         if error.permanent:
             self._untrusted.add(self._index)

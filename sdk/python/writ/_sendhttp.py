@@ -24,15 +24,13 @@ from urllib.request import (
 )
 from weakref import WeakKeyDictionary, WeakSet
 
+from . import _dial as dial
 from . import _keepalive as keepalive
 from ._context import NotYet
 from ._tls import https_context
 
 if TYPE_CHECKING:
     from http.client import _DataType
-
-# The wait for a connection must end before the sink's timeout, which puts a call in doubt.
-_CONNECT_TIMEOUT = 10.0
 
 # The names of the headers that may hold a secret.
 _CREDENTIAL = re.compile(
@@ -144,8 +142,19 @@ class _Plain(HTTPConnection):
 
     def connect(self) -> None:
         exchange = _exchange.get()
-        self.timeout = min(exchange.timeout / 2, _CONNECT_TIMEOUT)
+        # The wait for a connection must end before the sink's timeout, which puts a call in doubt.
+        timeout = min(exchange.timeout / 2, dial.CONNECT_TIMEOUT)
+        peers: list[dial.Peer] = []
+
+        def race(address: tuple[str, int], *_: object) -> socket.socket:
+            sock, peer = dial.race(dial.resolve(*address), timeout)
+            peers.append(peer)
+            return sock
+
+        self._create_connection = race
         super().connect()
+        for peer in peers:
+            dial.acquit(peer)
         exchange.connected = True
         cast(socket.socket, self.sock).settimeout(exchange.timeout)
 

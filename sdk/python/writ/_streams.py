@@ -5,6 +5,7 @@ import os
 from collections.abc import AsyncGenerator, Awaitable
 from typing import TypeVar
 
+from . import _dial as dial
 from ._retry import MAX_IDLE, Call, Node, Response, TransportError
 from ._tls import context_of
 
@@ -27,6 +28,7 @@ class Connection:
     def __init__(self, node: Node, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.node = node
         self.status = 0
+        self.peer: dial.Peer = writer.get_extra_info("peername")
         self._reader, self._writer = reader, writer
         self._headers: dict[str, str] = {}
         self._left: int | None = 0  # bytes of the body or chunk; None if the body ends with the connection
@@ -34,9 +36,23 @@ class Connection:
         self._buffer = bytearray()
 
     @classmethod
-    async def open(cls, node: Node, timeout: float) -> "Connection":
+    async def open(cls, openings: "dial.Openings[Connection]", call: Call[T], node: Node, wait: float) -> "Connection":
+        """Connects to a node, unless a slow connection of the call's earlier attempts is ready first."""
+        try:
+            connection = await openings.open_async(asyncio.ensure_future(cls._connect(node)), wait)
+        except OSError as error:
+            raise TransportError(error, sent=False) from error
+        call.connected_to(connection.node)
+        return connection
+
+    @classmethod
+    async def _connect(cls, node: Node) -> "Connection":
         tls = context_of(node.tls) if node.tls else None
-        reader, writer = await within(timeout, asyncio.open_connection(node.host, node.port, ssl=tls), sent=False)
+        addresses = await dial.resolve_node_async(node.host, node.port)
+        sock, peer = await within(dial.CONNECT_TIMEOUT, dial.race_async(addresses), sent=False)
+        streams = asyncio.open_connection(sock=sock, ssl=tls, server_hostname=node.host if tls else None)
+        reader, writer = await within(dial.CONNECT_TIMEOUT, streams, sent=False)
+        dial.acquit(peer)
         return cls(node, reader, writer)
 
     def close(self) -> None:
@@ -125,11 +141,13 @@ class Pool:
         else:
             connection.close()
 
+    def discard(self, node: Node) -> None:
+        for connection in self._idle.pop(node, []):
+            connection.close()
+
     def close(self) -> None:
-        for connections in self._idle.values():
-            for connection in connections:
-                connection.close()
-        self._idle.clear()
+        for node in list(self._idle):
+            self.discard(node)
 
 
 class Pools:

@@ -8,9 +8,10 @@ import time
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import closing
 from datetime import datetime
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 from uuid import UUID
 
+from . import _dial as dial
 from . import _requests as requests
 from ._context import Journal
 from ._kind import Command, Kind, Query
@@ -214,42 +215,57 @@ class Client:
         With existing, it starts with all entities. An idle stream yields empty batches.
         """
         watch = requests.Watch(self._cluster, kind, id, cursor, existing, self._timeout)
-        while True:
-            node, limit = watch.call.begin()
-            try:
-                with closing(_connect(node, limit)) as connection:
-                    end = yield from _follow(_send(connection, node, watch.call, MAX_SILENCE), watch)
-                pauses = watch.call.refused(end)
-            except TransportError as error:
-                pauses = watch.call.failed(error)
-            _sleep(pauses)
+        openings: dial.Openings[_Connection] = dial.Openings()
+        with closing(openings):
+            while True:
+                try:
+                    with closing(_open(openings, watch.call, *watch.call.begin())) as connection:
+                        end = yield from _follow(_send(connection, watch.call, MAX_SILENCE), watch)
+                    pauses = watch.call.refused(end)
+                except TransportError as error:
+                    pauses = watch.call.failed(error)
+                _sleep(pauses)
 
     def _run(self, request: Request[T], timeout: float | None = None) -> T:
         return self._run_as(request, lambda result: result, timeout)
 
     def _run_as(self, request: Request[T], convert: Callable[[T], U], timeout: float | None = None) -> U:
         call = Call(self._cluster, request, self._timeout if timeout is None else timeout)
-        while True:
-            try:
-                response = self._attempt(call)
-            except TransportError as error:
-                _sleep(call.failed(error))
-                continue
-            if result := call.result(response):
-                return call.decode(convert, result[0])
-            _sleep(call.refused(response))
+        openings: dial.Openings[_Connection] = dial.Openings()
+        with closing(openings):
+            while True:
+                try:
+                    response = self._attempt(call, openings)
+                except TransportError as error:
+                    _sleep(call.failed(error))
+                    continue
+                if result := call.result(response):
+                    return call.decode(convert, result[0])
+                _sleep(call.refused(response))
 
-    def _attempt(self, call: Call[T]) -> Response:
+    def _attempt(self, call: Call[T], openings: "dial.Openings[_Connection]") -> Response:
         node, limit = call.begin()
-        connection = self._pool.take(node) or _connect(node, limit)
+        idle = None if call.needs_new_connection else self._pool.take(node)
+        connection = idle or _open(openings, call, node, limit)
         try:
-            response = _read(_send(connection, node, call, limit))
+            response = _read(_send(connection, call, limit))
             call.check_subject(response)
-        except BaseException:
+        except BaseException as error:
             connection.close()
+            if isinstance(error, TransportError):
+                self._pool.discard(connection.node)
             raise
-        self._pool.put(node, connection)
+        self._pool.put(connection)
         return response
+
+
+class _Connection(NamedTuple):
+    node: Node
+    peer: dial.Peer
+    http: http.client.HTTPConnection
+
+    def close(self) -> None:
+        self.http.close()
 
 
 class _Pool:
@@ -257,7 +273,7 @@ class _Pool:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._idle: dict[Node, list[http.client.HTTPConnection]] = {}
+        self._idle: dict[Node, list[_Connection]] = {}
         self._pid = os.getpid()
 
     def _leave_parent(self) -> None:
@@ -267,23 +283,28 @@ class _Pool:
             self._idle, self._pid = {}, os.getpid()
             _close_all(inherited)
 
-    def take(self, node: Node) -> http.client.HTTPConnection | None:
+    def take(self, node: Node) -> _Connection | None:
         self._leave_parent()
         with self._lock:
             while idle := self._idle.get(node):
                 connection = idle.pop()
-                if _is_open(connection):
+                if _is_open(connection.http):
                     return connection
                 connection.close()
         return None
 
-    def put(self, node: Node, connection: http.client.HTTPConnection) -> None:
+    def put(self, connection: _Connection) -> None:
         with self._lock:
-            idle = self._idle.setdefault(node, [])
-            if connection.sock is not None and len(idle) < MAX_IDLE:
+            idle = self._idle.setdefault(connection.node, [])
+            if connection.http.sock is not None and len(idle) < MAX_IDLE:
                 idle.append(connection)
                 return
         connection.close()
+
+    def discard(self, node: Node) -> None:
+        with self._lock:
+            idle = self._idle.pop(node, [])
+        _close_all({node: idle})
 
     def close(self) -> None:
         self._leave_parent()
@@ -292,7 +313,7 @@ class _Pool:
         _close_all(idle)
 
 
-def _close_all(idle: dict[Node, list[http.client.HTTPConnection]]) -> None:
+def _close_all(idle: dict[Node, list[_Connection]]) -> None:
     for connections in idle.values():
         for connection in connections:
             connection.close()
@@ -310,28 +331,34 @@ def _is_open(connection: http.client.HTTPConnection) -> bool:
     return False
 
 
-def _connect(node: Node, timeout: float) -> http.client.HTTPConnection:
-    connection = (
-        http.client.HTTPSConnection(node.host, node.port, timeout=timeout, context=context_of(node.tls))
-        if node.tls
-        else http.client.HTTPConnection(node.host, node.port, timeout=timeout)
-    )
+def _open(openings: dial.Openings[_Connection], call: Call[T], node: Node, timeout: float) -> _Connection:
     try:
-        connection.connect()
+        connection = openings.open(lambda: _connect(node), timeout)
     except OSError as error:
-        connection.close()
         raise TransportError(error, sent=False) from error
+    call.connected_to(connection.node)
     return connection
 
 
-def _send(
-    connection: http.client.HTTPConnection, node: Node, call: Call[T], timeout: float
-) -> http.client.HTTPResponse:
+def _connect(node: Node) -> _Connection:
+    tls = context_of(node.tls) if node.tls else None
+    connection = (
+        http.client.HTTPSConnection(node.host, node.port, context=tls)
+        if tls
+        else http.client.HTTPConnection(node.host, node.port)
+    )
+    connection.sock, peer = dial.connect_node(node.host, node.port, tls, node.host)
+    return _Connection(node, peer, connection)
+
+
+def _send(connection: _Connection, call: Call[T], timeout: float) -> http.client.HTTPResponse:
+    request, client = call.request, connection.http
     try:
-        connection.sock.settimeout(timeout)
-        connection.request(call.request.method, node.prefix + call.request.path, call.request.body, call.headers)
-        return connection.getresponse()
+        client.sock.settimeout(timeout)
+        client.request(request.method, connection.node.prefix + request.path, request.body, call.headers)
+        return client.getresponse()
     except _IO_ERRORS as error:
+        dial.suspect(connection.peer)
         raise TransportError(error, sent=True) from error
 
 

@@ -1,5 +1,6 @@
 import type { RetryBudget } from "./budget.js";
 import { Cluster, printable } from "./cluster.js";
+import { withOwnConnection } from "./dispatchers.js";
 import { NotExecutedError, OutcomeUnknownError, type Problem, RejectedError, WritError } from "./errors.js";
 import { type JsonObject, isObject, parseObject } from "./json.js";
 import type { CallOptions } from "./types.js";
@@ -73,6 +74,8 @@ export class Call {
   private attemptMs = MIN_ATTEMPT_MS;
   private pauseMs = MIN_PAUSE_MS;
   private inDoubt = false;
+  /** Set once an attempt has got no answer, because the idle connections may have met the same fate. */
+  private needsNewConnection = false;
   private attemptBegan = 0;
   private failingSince: number | undefined;
   private needsToken = false;
@@ -127,7 +130,8 @@ export class Call {
   send({ signal }: Attempt): Promise<Response> {
     const { method, path, body, typed } = this.request;
     const encoding = typed ? `${path.includes("?") ? "&" : "?"}encoding=protobuf` : "";
-    return this.cluster.fetch(this.node() + path + encoding, { method, body: body as NonNullable<RequestInit["body"]>, signal, redirect: "manual", headers: this.headers });
+    const start = () => this.cluster.fetch(this.node() + path + encoding, { method, body: body as NonNullable<RequestInit["body"]>, signal, redirect: "manual", headers: this.headers });
+    return this.needsNewConnection ? withOwnConnection(start, "node") : start();
   }
 
   /** Converts a response to its declared type. A failure must not pass for a refusal of the command. */
@@ -170,10 +174,11 @@ export class Call {
     const cause = isObject(error) && isObject(error.cause) ? error.cause : error;
     const code = isObject(cause) ? String(cause.code) : "";
     this.unanswered();
+    this.needsNewConnection = true;
     if (UNTRUSTED.test(code)) {
       this.untrusted.add(this.index);
-    } else if (!NOT_CONNECTED.test(code)) {
-      this.inDoubt = true;
+    } else if (!NOT_CONNECTED.test(code) || code === "UND_ERR_CONNECT_TIMEOUT") {
+      this.inDoubt ||= !NOT_CONNECTED.test(code);
       this.attemptMs = Math.min(2 * this.attemptMs, MAX_ATTEMPT_MS);
     }
     const detail = `no answer from ${this.node()}: ${(cause instanceof Error && cause.message) || code || String(cause)}`;

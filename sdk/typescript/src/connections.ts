@@ -1,10 +1,12 @@
 /** Keeps one connection to each node, and offers them one manifest. */
 import type { Calls } from "./calls.js";
 import type { Cluster } from "./cluster.js";
+import { dial, hedge, suspect } from "./dial.js";
 import { parseObject } from "./json.js";
 import { type Frame, Link, encodeFrame } from "./link.js";
 import { load, sleep, type TlsOptions } from "./node.js";
 
+const CONNECT_PATIENCE_MS = 5000;
 const MAX_SILENCE_MS = 15_000, CATCH_UP_MS = 100;
 // These limit the search for nodes behind a load balancer: its longest pause, and the connections of one round.
 const MAX_SEARCH_PAUSE_MS = 8000, MAX_SEARCH_DIALS = 8;
@@ -109,12 +111,18 @@ export class Connections {
     const identity = tls && {
       checkServerIdentity: (host: string, certificate: object) => tls.checkServerIdentity(host, certificate) && tls.checkServerIdentity(new URL(seed).hostname, certificate),
     };
+    const { hostname, port } = new URL(url), defaultPort = tls ? 443 : 80;
+    const connection = await hedge(CONNECT_PATIENCE_MS, () => !this.finished, () => dial(hostname, Number(port) || defaultPort, tls && { ...this.tls(), ...identity }));
     return new Promise((resolve, reject) => {
-      const request = http.request(url + this.path + (leaving ? "&leaving=1" : ""), { headers, agent: false, timeout: 5000, ...this.tls(), ...identity });
+      const request = http.request(url + this.path + (leaving ? "&leaving=1" : ""), { headers, createConnection: () => connection, defaultPort });
+      const silence = setTimeout(() => {
+        suspect(connection.remoteAddress, connection.remotePort);
+        request.destroy(new Error("the node does not answer"));
+      }, CONNECT_PATIENCE_MS);
+      connection.on("close", () => clearTimeout(silence));
       request.on("error", reject);
-      request.on("timeout", () => request.destroy(new Error("the node does not answer")));
       request.on("upgrade", (_, socket, head) => {
-        socket.setNoDelay(true);
+        clearTimeout(silence);
         socket.setTimeout(MAX_SILENCE_MS);
         socket.on("timeout", () => { // after a pause of this process, the timer fires before the waiting frames are read
           const read = socket.bytesRead;

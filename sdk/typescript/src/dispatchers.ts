@@ -1,5 +1,6 @@
 /** Adapts the dispatchers that send the requests of fetch in Node.js. */
-import { process } from "./node.js";
+import { dial } from "./dial.js";
+import { type Socket, process } from "./node.js";
 
 interface Dispatcher {
   dispatch(options: object, handler: object): boolean;
@@ -7,7 +8,8 @@ interface Dispatcher {
 }
 
 type Globals = Record<symbol, Dispatcher | undefined>;
-type AgentClass = new (options: { pipelining: 0; allowH2: false }) => Dispatcher;
+type Connector = (to: { hostname: string; port: string; protocol: string }, done: (error: Error | null, socket?: Socket) => void) => void;
+type AgentClass = new (options: { pipelining: 0; allowH2: false; connect?: Connector }) => Dispatcher;
 
 // There is a global dispatcher for each version of the handler that fetch passes to it.
 const VERSION_1 = Symbol.for("undici.globalDispatcher.1");
@@ -44,12 +46,20 @@ function isDefault(dispatcher: Dispatcher): boolean {
   return Object.values(options).every((value) => value === undefined || value === Infinity);
 }
 
-const unpooled = new WeakMap<Dispatcher, Dispatcher>();
+/** Whether a request goes to a node, or to a sink function's receiver. */
+type Target = "node" | "receiver";
+
+const unpooled = { node: new WeakMap<Dispatcher, Dispatcher>(), receiver: new WeakMap<Dispatcher, Dispatcher>() };
+
+const connect: Connector = ({ hostname, port, protocol }, done) => {
+  const secure = protocol === "https:";
+  dial(hostname, Number(port) || (secure ? 443 : 80), secure ? {} : undefined).then((socket) => done(null, socket), done);
+};
 
 /** Returns an Agent of the same class that keeps no connections. */
-function unpooledLike(agent: Dispatcher): Dispatcher {
-  const made = unpooled.get(agent) ?? new (agent.constructor as AgentClass)({ pipelining: 0, allowH2: false });
-  unpooled.set(agent, made);
+function unpooledLike(agent: Dispatcher, target: Target): Dispatcher {
+  const made = unpooled[target].get(agent) ?? new (agent.constructor as AgentClass)({ pipelining: 0, allowH2: false, ...(target === "node" && { connect }) });
+  unpooled[target].set(agent, made);
   return made;
 }
 
@@ -57,17 +67,17 @@ function unpooledLike(agent: Dispatcher): Dispatcher {
  * Calls start, whose fetch gets a connection of its own unless the program has chosen a dispatcher. The default one is
  * replaced until start returns, because the option "dispatcher" would override that of a Request, or of a wrapper of fetch.
  */
-export function withOwnConnection<T>(start: () => T): T {
+export function withOwnConnection<T>(start: () => T, target: Target = "receiver"): T {
   const all = globals(), replaced = new Map<symbol, Dispatcher>();
   for (const version of [VERSION_1, VERSION_2]) {
     const usual = all[version];
-    if (usual && isDefault(usual) && Reflect.set(all, version, unpooledLike(usual))) replaced.set(version, usual);
+    if (usual && isDefault(usual) && Reflect.set(all, version, unpooledLike(usual, target))) replaced.set(version, usual);
   }
   try {
     return start();
   } finally {
     for (const [version, usual] of replaced) {
-      if (all[version] === unpooledLike(usual)) all[version] = usual;
+      if (all[version] === unpooledLike(usual, target)) all[version] = usual;
     }
   }
 }

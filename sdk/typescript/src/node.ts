@@ -4,7 +4,18 @@ interface Emitter<Events> {
   on<N extends keyof Events>(name: N, listener: Events[N]): void;
 }
 
-export interface Socket extends Emitter<{ data: (chunk: Uint8Array) => void; error: (error: Error) => void; close: () => void; timeout: () => void }> {
+export interface Socket extends Emitter<{
+  data: (chunk: Uint8Array) => void;
+  error: (error: Error) => void;
+  close: () => void;
+  timeout: () => void;
+  connect: () => void;
+  secureConnect: () => void;
+}> {
+  readonly remoteAddress?: string;
+  readonly remotePort?: number;
+  ref(): void;
+  unref(): void;
   readonly bytesRead: number;
   write(data: Uint8Array, flushed?: () => void): void;
   setNoDelay(on: boolean): void;
@@ -22,6 +33,7 @@ interface Request extends Emitter<{
   response: (response: Response) => void;
   error: (error: Error) => void;
   timeout: () => void;
+  socket: (socket: Socket) => void;
 }> {
   end(body?: RequestInit["body"]): void;
   destroy(error?: Error): void;
@@ -35,16 +47,19 @@ export interface TlsOptions {
 }
 
 export interface Agent {
+  readonly freeSockets: Record<string, Socket[] | undefined>;
+  createConnection(options: { host: string; port: number | string }, done: (error: Error | null, socket?: Socket) => void): void;
   destroy(): void;
 }
 
 interface RequestOptions extends TlsOptions {
   method?: string | undefined;
   headers: Record<string, string>;
-  agent: Agent | false;
+  agent?: Agent;
+  createConnection?: () => Socket;
+  defaultPort?: number;
   timeout?: number | undefined;
   signal?: AbortSignal | null | undefined;
-  checkServerIdentity?: IdentityCheck | undefined;
 }
 
 interface Http {
@@ -81,7 +96,9 @@ export interface Modules {
   async_hooks: { AsyncLocalStorage: new <T>() => AsyncStore<T> };
   http: Http;
   https: Http;
-  tls: { checkServerIdentity: IdentityCheck; createSecureContext(options: TlsOptions): object };
+  net: { isIP(host: string): number; connect(options: object): Socket };
+  dns: { lookup(host: string, options: { all: true }, done: (error: { code?: string } | null, found?: { address: string; family: number }[]) => void): void };
+  tls: { connect(options: object): Socket; checkServerIdentity: IdentityCheck; createSecureContext(options: TlsOptions): object };
   child_process: { spawn(command: string, args: string[]): Child };
   crypto: { createHash(name: string): { update(text: string): { digest(encoding: "hex"): string } }; X509Certificate: new (pem: string) => object };
   fs: {

@@ -1,5 +1,6 @@
 /** Gives each new connection the current content of a program's certificate files. */
-import { type Agent, type Modules, type TlsOptions, load } from "./node.js";
+import { dial, suspect } from "./dial.js";
+import { type Agent, type Modules, type Socket, type TlsOptions, load } from "./node.js";
 
 /** The paths of PEM files. Each new connection uses their current content, or the last good one while a file is missing or damaged. */
 export interface TlsFiles {
@@ -66,11 +67,23 @@ export function fetchWith(files: TlsFiles): typeof fetch {
     current ??= await followFiles(files).catch((error: unknown) => {
       throw failure(Object.assign(new Error(String(error)), { code: "CERT_FILE_UNREADABLE" }));
     });
-    agent ??= new https.Agent({ keepAlive: true, timeout: IDLE_MS });
-    const request = https.request(String(url), { method, headers: headers as Record<string, string>, signal, agent, ...current() });
+    const pool = (agent ??= newAgent(https));
+    const request = https.request(String(url), { method, headers: headers as Record<string, string>, signal, agent: pool, ...current() });
     return new Promise((resolve, reject) => {
-      request.on("error", (error) => reject(failure(error)));
+      let answered = false, peer: [string | undefined, number | undefined] | undefined;
+      request.on("socket", (socket) => (peer = [socket.remoteAddress, socket.remotePort]));
+      // A request that is waiting for its connection reports nothing until that is open.
+      const abort = () => reject(failure(Object.assign(new Error("no connection in time"), { code: "UND_ERR_CONNECT_TIMEOUT" })));
+      signal?.addEventListener("abort", () => peer ?? abort());
+      request.on("error", (error) => {
+        if (peer && !answered) {
+          suspect(...peer);
+          closeIdle(pool);
+        }
+        reject(failure(error));
+      });
       request.on("response", (response) => {
+        answered = true;
         const chunks = response[Symbol.asyncIterator]();
         const stream = new ReadableStream<Uint8Array>({
           pull: (controller) => chunks.next().then((chunk) => (chunk.done ? controller.close() : controller.enqueue(chunk.value))),
@@ -86,6 +99,20 @@ export function fetchWith(files: TlsFiles): typeof fetch {
       request.end(body ?? undefined);
     });
   };
+}
+
+function newAgent(https: Modules["https"]): Agent {
+  const agent = new https.Agent({ keepAlive: true, timeout: IDLE_MS });
+  agent.createConnection = (options, done) => {
+    const tls = { ...options, path: undefined, signal: undefined, timeout: undefined };
+    dial(options.host, Number(options.port), tls).then((socket) => done(null, socket), done);
+  };
+  return agent;
+}
+
+/** Closes the idle connections, which may have met the same fate as one that has failed. */
+function closeIdle(agent: Agent): void {
+  for (const socket of Object.values(agent.freeSockets).flatMap((idle): Socket[] => idle ?? [])) socket.destroy();
 }
 
 const failure = (cause: Error) => Object.assign(new TypeError("fetch failed"), { cause });
