@@ -81,6 +81,7 @@ type Pool struct {
 	addresses Addresses
 	network   *tlsnet.Network
 	mesh      *mesh.Mesh
+	open      dial.Func // by the mesh's current path
 	options   []grpc.DialOption
 	names     socket.Resolver
 
@@ -140,6 +141,7 @@ func NewPool(cfg PoolConfig) (*Pool, error) {
 	}
 	p := &Pool{node: cfg.Node, addresses: cfg.Addresses, network: cfg.Network, options: options, links: make(map[linkKey]*link)}
 	p.mesh = mesh.New(cfg.Peers, meshTransport{p}, cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)))
+	p.open = p.mesh.Dial
 	return p, nil
 }
 
@@ -222,7 +224,7 @@ func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
 		l = nil
 	}
 	if l == nil {
-		open := p.mesh.Dial
+		open := p.open
 		if key.traffic == tunnels {
 			open = meshTransport{p}.Dial
 		}
@@ -242,14 +244,14 @@ func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
 // it. Forwarded admin calls need such a connection because they are not retried: after a node has restarted,
 // a pooled connection to it keeps failing until its next redial.
 func (p *Pool) Connect(address string) (*grpc.ClientConn, error) {
-	return p.connect(address, p.mesh.Dial)
+	return p.connect(address, p.open)
 }
 
 func (p *Pool) connect(address string, open dial.Func) (*grpc.ClientConn, error) {
 	patience := &dial.Patience{Wait: connectWait}
 	redial := backoff.Config{BaseDelay: minRedialDelay, Multiplier: redialFactor, Jitter: redialJitter, MaxDelay: maxRedialDelay}
 	dialer := grpc.WithContextDialer(patience.Dialer(open, pingTimeout))
-	return grpc.NewClient("passthrough:///"+address, slices.Concat(patience.Options(redial), []grpc.DialOption{dialer}, p.options)...)
+	return grpc.NewClient("passthrough:///"+address, slices.Concat(p.options, patience.Options(redial), []grpc.DialOption{dialer})...)
 }
 
 // Pings returns a dial option that enables keepalive pings, so that calls to a dead machine fail instead of

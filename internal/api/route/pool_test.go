@@ -78,14 +78,14 @@ func TestPassedOnCallsEndWithTheMachine(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				pool.options = append(pool.options, grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+				pool.open = func(ctx context.Context, _ string) (net.Conn, error) {
 					if dead.Load() {
 						<-ctx.Done()
 						return nil, ctx.Err()
 					}
 					conn, err := listener.DialContext(ctx)
 					return deadConn{conn, &dead}, err
-				}))
+				}
 				conn, err := pool.Connect("n2:7400")
 				if err != nil {
 					t.Fatal(err)

@@ -75,9 +75,9 @@ func newTriangle(t *testing.T, leader *echoLeader, middleHasTunnels bool) *trian
 		nodev1.RegisterMeshServiceServer(tri.middle, meshService{mesh: newPool().Mesh(), stopping: tri.stopping})
 	}
 	book["middle"] = listen(t, tri.middle)
-	tri.caller.options = append(tri.caller.options, grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
+	tri.caller.open = func(ctx context.Context, address string) (net.Conn, error) {
 		return meshTransport{tri.caller}.Tunnel(ctx, context.Background(), "middle", address)
-	}))
+	}
 	return tri
 }
 
