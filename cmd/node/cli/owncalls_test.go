@@ -138,7 +138,7 @@ func startRestoredRoleCluster(t *testing.T) *roleCluster {
 	<-time.After(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))) // after the backup was made
 	stored, err := zip.OpenReader("../../../test/releases/testdata/0.10.0.zip")
 	noError(t, err)
-	defer stored.Close()
+	defer func() { _ = stored.Close() }()
 	c, dir := newRoleCluster(t), t.TempDir()
 	noError(t, os.CopyFS(dir, stored))
 	expectOutput(t, call(t, "backup", "restore", "--from", filepath.Join(dir, "backups"), "--key-file", filepath.Join(dir, "backup.key"),

@@ -85,3 +85,19 @@ func TestPurgeFailsOnceIfABackupIsBehind(t *testing.T) {
 		c.as("operate", purgeLine).says(t, 0, "log of n2: waiting for a backup", "log of n2: purged")
 	})
 }
+
+func TestPurgeFailsOnceIfNodesAreDown(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		c := newRoleCluster(t).start()
+		for _, name := range []string{"n2", "n3"} {
+			noError(t, c.nodes[name].Kill())
+			delete(c.nodes, name)
+		}
+		<-time.After(10 * time.Second) // n1 gives up its leaderships
+		began := time.Now()
+		c.as("cluster", purgeLine, "--node", "n1").says(t, 1, "nothing was compacted")
+		if took := time.Since(began); took > 2*time.Minute {
+			t.Errorf("the purge has failed only after %v", took)
+		}
+	})
+}
