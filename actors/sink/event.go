@@ -113,33 +113,45 @@ func (k *sink) event(row *recordv1.Row, caughtUp *bool) (connectors.Event, error
 	if err := proto.Unmarshal(row.GetEvent().GetData(), message); err != nil {
 		return e, err
 	}
-	// Refuse an event with a field that this node does not know, because the conversion to JSON would
+	// Refuse an event with a field that no app on this node declares, because the conversion to JSON would
 	// silently drop the field.
+	var foreign *foreignFields
 	if path, found := entity.DropReserved(message); found {
-		switch known, err := entityext.Of(k.cfg.Registry).DropRemoved(row.GetSource().GetKind(), message, caughtUp); {
+		wasCaughtUp := *caughtUp
+		foreign = k.takeForeign(e.SourceKind, message.ProtoReflect())
+		switch known, err := entityext.Of(k.cfg.Registry).DropRemoved(e.SourceKind, message, caughtUp); {
 		case err != nil:
 			return e, err
 		case !known:
 			return e, fmt.Errorf("field %.200s: %w", path, protoregistry.NotFound)
+		case foreign != nil && !wasCaughtUp: // the node may just have learned that the emitter declares the field
+			return k.event(row, caughtUp)
 		}
 	}
 	if r, ok := message.(*sinkv1.Request); ok {
 		e.Method, e.Path, e.Headers, e.Body = r.GetMethod(), r.GetPath(), r.GetHeaders(), r.GetBody()
 		return e, nil
 	}
+	e.Body, err = k.encode(message, foreign)
+	return e, err
+}
+
+// encode returns the JSON that the sink sends for a message and its foreign fields, which may be nil.
+func (k *sink) encode(message proto.Message, foreign *foreignFields) ([]byte, error) {
 	if k.plainDecimals {
 		fieldtype.PlainDecimals(message.ProtoReflect())
 	}
 	text, err := commandjson.Marshal(protojson.MarshalOptions{UseProtoNames: true}, message)
 	if err != nil {
-		return e, err
+		return nil, err
 	}
 	var body bytes.Buffer
 	// Remove all whitespace, so that every attempt sends the same bytes. protojson varies its whitespace from
 	// build to build.
-	err = json.Compact(&body, text)
-	e.Body = body.Bytes()
-	return e, err
+	if err := json.Compact(&body, text); err != nil {
+		return nil, err
+	}
+	return foreign.addTo(body.Bytes())
 }
 
 const (
