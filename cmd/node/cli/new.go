@@ -20,6 +20,16 @@ type newCommand struct {
 	JSON   bool   `name:"json" help:"Print one JSON object."`
 }
 
+const pythonSteps = `python3 -m unittest
+  writ dev --no-examples -- python3 worker.py`
+
+// typeScriptSteps install Writ's archive outside node_modules, from which npm removes what package.json does not list.
+const typeScriptSteps = `npm install --no-package-lock
+  npm install --prefix .writ "${WRIT_PACKAGE:?set it to the path of the npm archive that has the writ binary}"
+  export PATH="$PWD/.writ/node_modules/.bin:$PWD/node_modules/.bin:$PATH"
+  npm test
+  writ dev --no-examples -- node dist/worker.js`
+
 func (c *newCommand) plan(ctx context.Context) (*scaffold.Project, error) {
 	if c.Lang == "go" {
 		return scaffold.Plan(ctx, c.Name, c.Module, c.Writ)
@@ -54,9 +64,7 @@ func (c *newCommand) Run(ctx context.Context, std streams) error {
 	if c.JSON {
 		return printJSON(std.out, project)
 	}
-	if steps, isWorker := map[string]string{
-		"python": "python3 -m unittest\n  writ dev --no-examples -- python3 worker.py", "typescript": "npm install\n  npm test\n  writ dev --no-examples -- node dist/worker.js",
-	}[c.Lang]; isWorker {
+	if steps, isWorker := map[string]string{"python": pythonSteps, "typescript": typeScriptSteps}[c.Lang]; isWorker {
 		_, err = fmt.Fprintf(std.out, "Wrote the project into %q. See its README.md. In that directory, run:\n\n  %s\n", project.Dir, steps)
 		return err
 	}
