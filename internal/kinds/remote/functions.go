@@ -172,6 +172,9 @@ func (c *conn) noteOutcome(t *task, result *workerproto.Result, err error) {
 	}
 }
 
+// UnreadableRequest is the reason with which a worker returns a call whose request its function's model refuses.
+const UnreadableRequest = "UNREADABLE_REQUEST"
+
 // howFailed says how a function has failed, without its own text, which may hold secrets. It returns "" if it has not.
 func howFailed(result *workerproto.Result, err error) string {
 	switch {
@@ -180,6 +183,8 @@ func howFailed(result *workerproto.Result, err error) string {
 	case err != nil:
 	case hasRaised(result):
 		return Exception
+	case result.NotYet != nil && result.NotYet.Unreachable && result.NotYet.Reason == UnreadableRequest:
+		return "unreadable request"
 	case result.NotYet != nil && result.NotYet.Unreachable:
 		return "no connection"
 	}

@@ -38,12 +38,12 @@ class JsonFields(unittest.TestCase):
             self.assertEqual(repr(writ.unmarshal(cls, writ.marshal(cls(value))).data), repr(value))
             self.assertEqual(writ.decode(cls, json.loads(writ._json.encode(cls(value)))).data, value)
 
-    def test_only_a_change_rewrites_the_text(self) -> None:
+    def test_only_what_has_changed_is_rewritten(self) -> None:
         stored = wire('{ "b": 1.50, "a": [] }')
         doc = writ.unmarshal(Doc, stored)
         self.assertEqual(writ.marshal(doc), stored)
         doc.data["a"].append(1)
-        self.assertEqual(writ.marshal(doc), wire('{"b":1.5,"a":[1]}'))
+        self.assertEqual(writ.marshal(doc), wire('{"b":1.50,"a":[1]}'))
 
     def test_changed_values_are_refused(self) -> None:
         for value in (1, 2), {1: 2}, {3}, date.min, float("nan"):
@@ -62,8 +62,10 @@ class JsonFields(unittest.TestCase):
             doc = writ.unmarshal(Doc, stored)
             self.assertEqual(writ.marshal(doc), stored)
             doc.data["other"] = 1
-            self.assertRaisesRegex(ValueError, r"data\.n:", writ.marshal, doc)
-            doc.data["n"] = digits
+            self.assertEqual(writ.marshal(doc), wire(f'{{"n":{digits},"other":1}}'))
+            doc.data["copy"] = doc.data["n"]
+            self.assertRaisesRegex(ValueError, r"data\.copy:", writ.marshal, doc)
+            doc.data["copy"] = digits
             writ.marshal(doc)
         self.assertEqual(validated(Doc, wire('{"n":0.10000000000000001}'), True).data, {"n": 0.1})
 
@@ -85,6 +87,10 @@ class JsonFields(unittest.TestCase):
         steps = [{"handler": "command", "message": {"type": "a.v1.Doc", "data": wire("5")}, "due": 1}]
         (result,) = app._run_task(dict(tenant="t", kind="box", id="a", time=0, steps=steps))
         self.assertIn("data: must be", result["error"])
+
+    def test_a_list_names_the_entity_that_cannot_be_read(self) -> None:
+        entities = [writ.Entity(id, 1, {"data": data}, False, None) for id, data in (("a", {}), ("b", 5))]
+        self.assertRaisesRegex(ValueError, "box/b cannot", writ.App("a.v1").kind("box", Doc)._decode_states, entities)
 
     def test_refusals_name_the_way_out(self) -> None:
         for hint in set[int], Any, int | str, list[int] | None, list[Annotated[dict, writ.AsJson]]:

@@ -16,15 +16,17 @@ from typing import TypeVar, cast
 from . import _protocol as wire
 from ._canonical import canonical_entries, sorted_entries
 from ._checks import check_result
-from ._codec import marshal, marshal_over, unmarshal
+from ._codec import unmarshal
 from ._context import Changes, Context, Refusal
 from ._functions import failure
 from ._json import READ_AS_STORED
+from ._jsonfield import Readings
 from ._jsonfield import step as json_step
 from ._kind import Kind, seconds
 from ._limits import Limits
 from ._mistakes import Unawaited, Unsent
 from ._protos import former_proto_files, proto_files
+from ._rebuilt import marshal_over
 from ._retry import Cluster, log
 from ._schema import declared_types
 from ._startup import (
@@ -230,7 +232,7 @@ class App:
             if begin_step:
                 begin_step()
             c = Context(self.name, task, step, state, exists, changes)
-            json_step.lossy = []
+            json_step.readings = Readings()
             try:
                 result = self._run_step(c)
             except BaseException as error:
@@ -242,7 +244,7 @@ class App:
                 if not begin_step:  # a test kit shows only the error
                     result = {"error": result["stack"]}
             finally:
-                json_step.lossy = None
+                json_step.readings = None
             result = {"need": c._need} if c._need else result
             results.append(result)
             if wire.succeeded(result) and step["handler"] != "query":
@@ -273,7 +275,7 @@ class App:
                 result.pop("logs", None)
                 if result:
                     raise RuntimeError(f"a query must change nothing, but this one has {', '.join(result)}")
-            elif (changed := marshal_over(state, c._stored) if json_step.lossy else marshal(state)) != c._stored:
+            elif (changed := marshal_over(state, lambda: c._stored)) != c._stored:
                 result["state"] = changed
             if reply is not None:
                 result["reply"] = reply

@@ -8,7 +8,7 @@ from datetime import datetime, timedelta, timezone
 from typing import NamedTuple, TypeVar, cast
 
 from ._classes import build, is_record, keeps_extras
-from ._jsonfield import JsonField, Original, Use, check_keys, step
+from ._jsonfield import JsonField, Original, Purpose, Use, step
 from ._jsontext import JsonError
 from ._schema import INTEGERS, Field, Type, fields
 
@@ -57,15 +57,29 @@ def marshal(message: object, depth: int = 0) -> bytes:
     return bytes(_unknown_fields(message) + out if has_union else out + _unknown_fields(message))
 
 
+def marshal_for(purpose: Purpose, message: object) -> bytes:
+    """Is like marshal, and tells the JSON fields what is written."""
+    before, step.purpose = step.purpose, purpose
+    try:
+        return marshal(message)
+    finally:
+        step.purpose = before
+
+
 def json_text(message: object, field: Field) -> str | None:
     """Returns the text of a JSON field, or None if it is unset."""
     json = cast(JsonField, field.json)
-    origin, originals = getattr(message, _ORIGINALS, (None, _NO_ORIGINALS))
-    original = originals.get(field.name) if origin is message.__class__ else None
+    over = step.replaced.get((id(message), field.name))
     try:
-        return json.write(json.value_in(message, field.name), original, field.required)
+        return json.write(json.value_in(message, field.name), own_original(message, field), field.required, over)
     except JsonError as error:
         raise FieldError(error.within(field.name), error.problem) from None
+
+
+def own_original(message: object, field: Field) -> Original | None:
+    """Returns the stored text from which a message's JSON field was read, if it differs from that of the value."""
+    origin, originals = getattr(message, _ORIGINALS, (None, _NO_ORIGINALS))
+    return originals.get(field.name) if origin is message.__class__ else None
 
 
 def encode_attribute(cls: type, name: str, value: object) -> bytes | None:
@@ -85,34 +99,11 @@ def encode_attribute(cls: type, name: str, value: object) -> bytes | None:
     return None if value is None and field.required else bytes(out)
 
 
-def marshal_over(message: object, old: bytes) -> bytes:
-    """Is like marshal for a state or table entry, which must keep the unknown keys that the handler has read."""
-    step.storing = True
-    try:
-        new = marshal(message)
-    finally:
-        step.storing = False
-    _check_replacement(message.__class__, old, new)
-    return new
-
-
-def _check_replacement(cls: type, old: bytes, new: bytes, path: str = "") -> None:
-    """Raises FieldError if a handler has rebuilt a message without the unknown keys in its JSON fields."""
-    known, replaced = fields(cls), {number: raw for number, _, raw, _, _ in _records(old)}
-    for number, _, after, _, _ in _records(new):
-        field, before = known.get(number), replaced.get(number)
-        if not (field and isinstance(before, bytes) and isinstance(after, bytes)) or before == after:
-            continue
-        name = f"{path or cls.__name__}.{field.name}"
-        if field.json:
-            read = [r.original for r in step.lossy or () if r.field is field.json]
-            lost = [o for o in read if o.text == before.decode() and o.kept != after.decode()]
-            try:
-                check_keys(lost, after.decode())
-            except JsonError as error:
-                raise FieldError(error.within(name), error.problem) from None
-        elif field.type.name == "message" and field.shape not in ("repeated", "map"):
-            _check_replacement(field.type.cls, before, after, name)
+def encode_key(of: Type, key: object) -> bytes:
+    """Encodes a key as the entry of a map has it."""
+    out = bytearray()
+    _put(out, 1, of, key, 0)
+    return bytes(out)
 
 
 def copy_hidden(source: object, target: object) -> None:
@@ -276,14 +267,14 @@ def decode_input(cls: type[T], data: bytes) -> T:
 def check_required(cls: type, data: bytes, path: str = "") -> None:
     """Raises FieldError if an encoded message lacks a required field."""
     known, given = fields(cls), set()
-    for number, _, raw, _, _ in _records(data):
+    for number, _, raw, _, _ in records(data):
         if not (field := known.get(number)) or field.json and raw == b"":
             continue
         if raw != b"" or field.type.name != "text" or "" in map(field.type.to_text, field.type.members):
             given.add(field.name)
         if field.type.name == "message" and isinstance(raw, bytes):
             if field.key:
-                raw = b"".join(part for n, _, part, _, _ in _records(raw) if n == 2 and isinstance(part, bytes))
+                raw = b"".join(part for n, _, part, _, _ in records(raw) if n == 2 and isinstance(part, bytes))
             check_required(field.type.cls, raw, f"{path}{field.name}.")
     for field in known.values():
         if (field.required or field.json and field.json.needs_value) and field.name not in given:
@@ -302,12 +293,12 @@ def _message(cls: type, data: bytes, earlier: object, depth: int, use: Use) -> o
         values, unknown = zeros.copy(), []
         for own in mutable:
             values[own.name] = own.zero()
-    for number, wire, raw, start, end in _records(data):
+    for number, wire, raw, start, end in records(data):
         field = known.get(number)
         try:
             if field and field.key and wire == _LENGTH:
                 key, item = field.key.zero(), field.type.zero()
-                for part, part_wire, part_raw, _, _ in _records(cast(bytes, raw)):
+                for part, part_wire, part_raw, _, _ in records(cast(bytes, raw)):
                     if part == 1 and part_wire == _WIRE[field.key.name]:
                         key = _value(field.key, part_raw, None, depth, use)
                     elif part == 2 and part_wire == _WIRE[field.type.name]:
@@ -396,7 +387,7 @@ def _value(of: Type, raw: int | bytes, earlier: object, depth: int, use: Use) ->
     if name == "text":
         return of.from_text(raw.decode())
     if name in ("timestamp", "duration"):
-        parts = {number: (part ^ 2**63) - 2**63 for number, _, part, _, _ in _records(raw) if isinstance(part, int)}
+        parts = {number: (part ^ 2**63) - 2**63 for number, _, part, _, _ in records(raw) if isinstance(part, int)}
         try:
             length = timedelta(seconds=parts.get(1, 0), microseconds=int(parts.get(2, 0) / 1000))
             return length if name == "duration" else _EPOCH + length
@@ -405,7 +396,7 @@ def _value(of: Type, raw: int | bytes, earlier: object, depth: int, use: Use) ->
     return _FIXED[name].unpack(raw)[0]
 
 
-def _records(data: bytes) -> Iterator[tuple[int, int, int | bytes, int, int]]:
+def records(data: bytes) -> Iterator[tuple[int, int, int | bytes, int, int]]:
     """Yields the number, wire type, value, start and end of each field."""
     start = 0
     while start < len(data):

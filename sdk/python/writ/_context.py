@@ -8,8 +8,9 @@ from datetime import datetime, timedelta
 from typing import Generic, Literal, NamedTuple, NoReturn, Protocol, TypeVar
 
 from . import _protocol as wire
-from ._codec import marshal, marshal_over, unmarshal
-from ._jsonfield import step as json_step
+from ._codec import marshal_for, unmarshal
+from ._jsonfield import Purpose
+from ._rebuilt import marshal_over
 from ._schema import full_name
 
 C = TypeVar("C")
@@ -128,13 +129,13 @@ Changes = dict[tuple[str, bytes], wire.Packed | None]
 
 
 def pack(message: object, package: str) -> wire.Packed:
-    return {"data": marshal(message), "type": full_name(message.__class__, package)}
+    return {"data": marshal_for("sent", message), "type": full_name(message.__class__, package)}
 
 
-def encode_as(cls: type, message: object) -> bytes:
+def encode_as(cls: type, message: object, purpose: Purpose = "any") -> bytes:
     if message.__class__ is not cls:
         raise TypeError(f"expected a {cls.__name__}, but got a {type(message).__name__}")
-    return marshal(message)
+    return marshal_for(purpose, message)
 
 
 def _address(kind: Named | str, id: str) -> wire.Address:
@@ -392,11 +393,13 @@ class Table(Generic[V]):
 
     def put(self, c: Context, key: str, value: V) -> None:
         """Adds or replaces an entry."""
-        packed = pack(value, c._package)
-        if json_step.lossy:
+
+        def stored() -> bytes:
             old = c._first(self.name, key.encode(), key.encode() + b"\0")
-            packed["data"] = marshal_over(value, old[1].get("data", b"") if old else b"")
-        c._write(self.name, key.encode(), packed)
+            return old[1].get("data", b"") if old else b""
+
+        data = marshal_over(value, stored)
+        c._write(self.name, key.encode(), {"data": data, "type": full_name(value.__class__, c._package)})
 
     def delete(self, c: Context, key: str) -> None:
         """Removes an entry, if it exists."""

@@ -25,12 +25,16 @@ class AsJson:
 
     The type is any that pydantic can serialize. Without pydantic, it consists of dict, list and JSON's scalars.
 
-    A write fails if it would lose stored keys that the type does not know. To drop such keys, name them as in
+    A write keeps the stored keys that the type does not know. To drop such keys, name them as in
     `AsJson(removed_keys=["fax", "lines.*.note"])`, where `*` stands for any index or key.
+
+    With `partial=True`, a model is sent with only the fields that were set, as a PATCH needs. Otherwise it also has
+    the values from a `default_factory`.
     """
 
-    def __init__(self, *, removed_keys: Sequence[str] = ()) -> None:
+    def __init__(self, *, removed_keys: Sequence[str] = (), partial: bool = False) -> None:
         self._removed_keys = [removed_keys] if isinstance(removed_keys, str) else list(removed_keys)
+        self._partial = partial
 
 
 def skip_revalidation(cls: E) -> E:

@@ -115,16 +115,22 @@ class Function:
         call = SinkCall(raw["key"], raw["tenant"], source, raw["id"], in_doubt, timeout, trace, attempt, deadline)
         if "unwanted" in raw:
             object.__setattr__(call, "_unwanted", raw["unwanted"])
+        try:
+            request: object = received(self.request, raw["message"].get("data", b""))
+        except Exception as error:
+            if not quiet:
+                log.error("writ: the sink %s cannot read the request with the key %s: %s", raw["sink"], call.key, error)
+            return _not_called(f"its request {self.request.__name__}: {error}")
         returned = False
         try:
             with Attempt(repeatable="key_window" in raw) as running, continue_trace(trace):
-                reply = self.function(call, received(self.request, raw["message"].get("data", b"")))
+                reply = self.function(call, request)
                 if inspect.isawaitable(reply):
                     reply = _run_on(loop or _loop.get(), reply, timeout)
             returned = True
             if reply is None and not fields(self.reply):
                 return {"reply": b""}
-            data = encode_as(self.reply, reply)
+            data = encode_as(self.reply, reply, "result")
             return {"reply": data} if len(data) < _MAX_REPLY else {"reply": data[:_MAX_REPLY], "reply_size": len(data)}
         except (Reject, NotYet) as decision:
             _drop_tracebacks(decision)
@@ -140,6 +146,11 @@ class Function:
             if returned:
                 result["unencodable"] = True
             return result
+
+
+def _not_called(problem: str) -> wire.Result:
+    """Returns the result of an attempt that has failed before the function ran, and so has had no effect."""
+    return {"not_yet": {"pause": 0, "reason": "UNREADABLE_REQUEST", "message": problem[:4096], "unreachable": True}}
 
 
 def failure(error: BaseException) -> wire.Result:

@@ -2,16 +2,19 @@
 
 import json
 import math
-from collections.abc import Container, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from decimal import Decimal
 from typing import NamedTuple
 
 MAX_BYTES = 4 << 20
 MAX_DEPTH = 64
+ROUNDED = "is a number that would be rounded: write it as a string, or with fewer digits"
 
 # Some programs print every float with this many digits, which identify it.
 _FLOAT_DIGITS = 17
+
+_quoted: Callable[[str], str] = getattr(json.encoder, "encode_basestring")  # much faster than json.dumps
 
 Path = tuple[str | int, ...]
 
@@ -51,20 +54,24 @@ def parse(text: str) -> object:
 
 
 def render(tree: object) -> str:
+    if isinstance(tree, str):
+        return _quoted(tree)
     if isinstance(tree, dict):
-        return "{" + ",".join(f"{render(key)}:{render(item)}" for key, item in tree.items()) + "}"
+        return "{" + ",".join([f"{_quoted(key)}:{render(item)}" for key, item in tree.items()]) + "}"
     if isinstance(tree, list):
         return "[" + ",".join(map(render, tree)) + "]"
-    return tree.digits if isinstance(tree, Number) else json.dumps(tree, ensure_ascii=False)
+    return tree.digits if isinstance(tree, Number) else json.dumps(tree)
 
 
 def check_limits(text: str) -> None:
     """Raises JsonError for a text that a node would refuse."""
     if (size := len(text.encode())) > MAX_BYTES:
         raise JsonError((), f"has {size} bytes of JSON, and the limit is {MAX_BYTES}")
+    if text.count("[") + text.count("{") <= MAX_DEPTH and "NaN" not in text and "Infinity" not in text:
+        return
     values = [json.loads(text, parse_constant=refuse_constant)]
     for _ in range(MAX_DEPTH + 1):
-        containers = [v.values() if isinstance(v, dict) else v for v in values if isinstance(v, (dict, list))]
+        containers = [v.values() if type(v) is dict else v for v in values if type(v) is dict or type(v) is list]
         if not containers:
             return
         values = [item for container in containers for item in container]
@@ -75,10 +82,14 @@ def losses(given: object, read: object, path: Path = ()) -> Iterator[Loss]:
     """Yields what a tree has lost by being read and written again."""
     if isinstance(given, dict) and isinstance(read, dict):
         for key, item in given.items():
-            yield from losses(item, read[key], (*path, key)) if key in read else [Loss((*path, key), dropped=item)]
+            if key not in read:
+                yield Loss((*path, key), dropped=item)
+            elif item != read[key]:
+                yield from losses(item, read[key], (*path, key))
     elif isinstance(given, list) and isinstance(read, list):
         for index, (item, read_item) in enumerate(zip(given, read)):
-            yield from losses(item, read_item, (*path, index))
+            if item != read_item:
+                yield from losses(item, read_item, (*path, index))
     elif isinstance(given, Number) and given != read and _is_rounded(given.digits, read):
         yield Loss(path, float(given.digits))
 
@@ -107,22 +118,18 @@ def numbers(tree: object, path: Path = ()) -> Iterator[tuple[Path, float]]:
             yield from numbers(tree[key], (*path, key))
 
 
-def with_generated(given: object, read: object, constants: Container[tuple[str, str]]) -> object:
-    """Returns a tree with the keys that reading has added, unless their values are empty, constant or only moved."""
-    moved = {render(loss.dropped) for loss in losses(given, read)}
-
-    def is_generated(key: str, item: object) -> bool:
-        return bool(item) and item != Number("0") and render(item) not in moved and (key, render(item)) not in constants
-
-    def complete(given: object, read: object) -> object:
-        if isinstance(given, dict) and isinstance(read, dict):
-            added = {key: item for key, item in read.items() if key not in given and is_generated(key, item)}
-            return {key: complete(item, read.get(key)) for key, item in given.items()} | added
-        if isinstance(given, list) and isinstance(read, list) and len(given) == len(read):
-            return list(map(complete, given, read))
-        return given
-
-    return complete(given, read)
+def added_keys(given: object, read: object, path: Path = ()) -> Iterator[tuple[Path, object]]:
+    """Yields the keys that reading has added to a tree, with their values."""
+    if isinstance(given, dict) and isinstance(read, dict):
+        for key, item in read.items():
+            if key not in given:
+                yield (*path, key), item
+            elif item != given[key]:
+                yield from added_keys(given[key], item, (*path, key))
+    elif isinstance(given, list) and isinstance(read, list) and len(given) == len(read):
+        for index, (item, read_item) in enumerate(zip(given, read)):
+            if item != read_item:
+                yield from added_keys(item, read_item, (*path, index))
 
 
 def owner(tree: object, path: Path) -> dict[str | int, object]:

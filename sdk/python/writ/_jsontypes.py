@@ -1,33 +1,58 @@
 """Converts the values of a JSON field's type: plain ones with the standard library, and all others with pydantic."""
 
 import copy
+import enum
+import functools
 import importlib
 import json
 import math
 import types
 import typing
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from typing import Annotated, Literal, Protocol, Union, cast
+from typing import Annotated, Literal, NamedTuple, Protocol, Union, cast
 
 from ._classes import is_field_info, is_model, is_record
-from ._jsontext import MAX_DEPTH, JsonError, Path, parse, refuse_constant, render
-from ._values import SCALARS, SEQUENCES, difference, parts, with_parts
+from ._jsontext import MAX_DEPTH, JsonError, Number, Path, parse, refuse_constant, render
+from ._values import FIELDS_SET, SCALARS, SEQUENCES, difference, members, parts, shape, with_parts
 
 _UNIONS = (Union, types.UnionType)
+
+_Unset = Literal["changed", "tags", "needed", "all"]
+"""Which unset fields are written. Each adds to the last: those changed in place, tags, generated ones, and the rest."""
+
+_FORMS: tuple[_Unset, ...] = "needed", "all"
+_PARTIAL_FORMS: tuple[_Unset, ...] = "changed", "tags"
+
+
+class Snapshot(NamedTuple):
+    sparse: str  # without the unset fields
+    full: str
 
 
 class Converter(Protocol):
     constants: set[tuple[str, str]]  # the keys whose defaults never change, each with the text of its default
+    factories: set[str]  # the keys whose defaults are generated
+    tags: set[tuple[str, str]]  # the keys that have one possible value, each with its text
+    has_aliases: bool
 
     def load(self, text: str) -> object:
         """Returns the value of a text, or raises JsonError."""
 
-    def dump(self, value: object) -> str:
-        """Returns a text that loads as the same value, or raises JsonError."""
+    def dump(self, value: object, partial: bool) -> str:
+        """Returns a text that loads as the same value, or raises JsonError. A partial one has only what was set."""
 
-    def draft(self, value: object) -> str:
+    def draft(self, value: object, partial: bool) -> str:
         """Is like dump, but does not check the text."""
+
+    def snapshot(self, value: object) -> Snapshot | None:
+        """Returns texts that change with nearly any change of a value. They cost much less than a draft."""
+
+    def draft_of_read(self, value: object, partial: bool, snapshot: Snapshot) -> str:
+        """Is like draft for a value that was just read."""
+
+    def dump_refused(self, value: object, partial: bool) -> str | None:
+        """Returns the text of a value that the type refuses to read, if that text holds the value unchanged."""
 
     def reusable(self, value: object) -> object:
         """Returns a value without pydantic's iterators, which can be read only once."""
@@ -66,6 +91,9 @@ class _Plain:
     def __init__(self, hint: object) -> None:
         self._hint = hint
         self.constants: set[tuple[str, str]] = set()
+        self.factories: set[str] = set()
+        self.tags: set[tuple[str, str]] = set()
+        self.has_aliases = False
 
     def load(self, text: str) -> object:
         try:
@@ -75,12 +103,24 @@ class _Plain:
         _check_type(self._hint, value, ())
         return value
 
-    def dump(self, value: object) -> str:
+    def dump(self, value: object, partial: bool) -> str:
         _check_plain(value, ())
         _check_type(self._hint, value, ())
-        return self.draft(value)
+        return self.draft(value, partial)
 
-    def draft(self, value: object) -> str:
+    def snapshot(self, value: object) -> Snapshot | None:
+        with suppress(JsonError):
+            return Snapshot(self.draft(value, False), "")
+        return None
+
+    def draft_of_read(self, value: object, partial: bool, snapshot: Snapshot) -> str:
+        return snapshot.sparse
+
+    def dump_refused(self, value: object, partial: bool) -> str | None:
+        _check_plain(value, ())
+        return self.draft(value, partial)
+
+    def draft(self, value: object, partial: bool) -> str:
         try:
             return json.dumps(value, ensure_ascii=False, separators=(",", ":"))
         except (ValueError, TypeError, RecursionError) as error:
@@ -143,7 +183,14 @@ class _Pydantic:
             raise TypeError(f"pydantic cannot serialize {hint}: {error}") from None
         schemas = _schemas(self._adapter.core_schema)
         used = {str(schema["type"]) for schema in schemas}
-        self.constants = {constant for schema in schemas for constant in _constants(schema)}
+        declared = [field for schema in schemas for field in _fields(schema)]
+        self._hint = hint
+        self.constants = {(key, text) for key, schema in declared for text in _texts(schema, "default")}
+        self.factories = {key for key, schema in declared if "default_factory" in schema}
+        self.tags = {(key, text) for key, schema in declared for text in _tag(schema)}
+        generated = {key for key, schema in declared if schema.get("default_factory", list) not in (list, dict, set)}
+        self._written = {render(key) + ":" for key in generated | {key for key, _ in self.tags}}  # even if unset
+        self.has_aliases = any("serialization_alias" in schema for schema in schemas)
         self._has_sets = not used.isdisjoint(("set", "frozenset"))
         self._has_iterables = "generator" in used
         self._has_decoders = any(name == "json" or name.startswith("function-") for name in used)
@@ -161,7 +208,7 @@ class _Pydantic:
     def argument(self, value: object) -> object:
         if self._has_decoders and not is_model(type(value)) and not self._validates_to(value, value):
             with suppress(JsonError):
-                plain = json.loads(self.draft(value))
+                plain = json.loads(self.draft(value, False))
                 if self._validates_to(plain, value):
                     return plain
         return value
@@ -171,25 +218,49 @@ class _Pydantic:
             return difference(value, self.reusable(self._adapter.validate_python(copy.deepcopy(given)))) is None
         return False
 
-    def dump(self, value: object) -> str:
+    def dump(self, value: object, partial: bool) -> str:
         errors = []
         # Leaving out the unset fields keeps them unset. A model may write aliases that it does not read.
-        for by_alias, sparse in (True, True), (False, True), (True, False), (False, False):
-            text = self.draft(value, by_alias, sparse)
-            try:
-                changed = difference(value, self.load(text))
-            except JsonError as error:
-                errors.append(JsonError(error.path, f"could not be read again: {error.problem}"))
-                continue
-            if changed is None:
-                return text
-            errors.append(JsonError(changed, "would come back changed: give the value as its model reads it"))
+        for unset in _PARTIAL_FORMS if partial else _FORMS:
+            for by_alias in True, False:
+                text = self._text(value, by_alias, unset)
+                try:
+                    changed = difference(value, self.load(text), partial)
+                except JsonError as error:
+                    errors.append(JsonError(error.path, f"could not be read again: {error.problem}"))
+                    continue
+                if changed is None:
+                    return text
+                errors.append(JsonError(changed, "would come back changed: give the value as its model reads it"))
         raise errors[0]
 
-    def draft(self, value: object, by_alias: bool = True, sparse: bool = True) -> str:
-        options = {"by_alias": by_alias, "exclude_unset": sparse, "round_trip": True, "warnings": False}
+    def draft(self, value: object, partial: bool) -> str:
+        return self._text(value, True, "changed" if partial else "needed")
+
+    def snapshot(self, value: object) -> Snapshot | None:
+        dump = functools.partial(self._adapter.dump_json, value, by_alias=True, round_trip=True, warnings=False)
+        with suppress(ValueError, TypeError, RecursionError):
+            return Snapshot(dump(exclude_unset=True).decode(), dump().decode())
+        return None
+
+    def draft_of_read(self, value: object, partial: bool, snapshot: Snapshot) -> str:
+        sparse, full = snapshot
+        if self._has_sets or sparse != full and any(sparse.count(key) != full.count(key) for key in self._written):
+            return self.draft(value, partial)
+        return sparse
+
+    def dump_refused(self, value: object, partial: bool) -> str | None:
+        text = self._text(value, True, "tags" if partial else "needed")
         try:
-            marked = _with_needed_defaults(value)
+            self.load(text)
+        except JsonError:
+            return text if _holds(parse(text), value, self._hint) else None
+        return None
+
+    def _text(self, value: object, by_alias: bool, unset: _Unset) -> str:
+        options = {"by_alias": by_alias, "exclude_unset": unset != "all", "round_trip": True, "warnings": False}
+        try:
+            marked = _with_defaults(value, unset)
             text: str = self._adapter.dump_json(marked, **options).decode()
         except (ValueError, TypeError, RecursionError) as error:
             raise JsonError(_unserializable(value), f"cannot be written as JSON: {error}") from None
@@ -213,16 +284,57 @@ def _schemas(schema: Mapping[str, object]) -> list[Mapping[str, object]]:
     return found
 
 
-def _constants(schema: Mapping[str, object]) -> Iterator[tuple[str, str]]:
-    """Yields the name and the alias of each field that has a default without a factory, with that default's text."""
-    if schema["type"] not in ("model-fields", "dataclass-args", "typed-dict"):
-        return
-    for name, field in parts(schema.get("fields")).items():
-        keys = parts(field).get("name", name), parts(field).get("serialization_alias", name)
-        with suppress(KeyError, ValueError, TypeError):
-            default = parts(parts(field)["schema"])["default"]
-            text = render(parse(importlib.import_module("pydantic_core").to_json(default).decode()))
-            yield from ((str(key), text) for key in keys)
+def _fields(schema: Mapping[str, object]) -> Iterator[tuple[str, Mapping[str | int, object]]]:
+    """Yields the schema of each field of a class, once with its name and once with its alias."""
+    if schema["type"] in ("model-fields", "dataclass-args", "typed-dict"):
+        for name, field in parts(schema.get("fields")).items():
+            name = str(parts(field).get("name", name))
+            for key in name, parts(field).get("serialization_alias", name):
+                yield str(key), parts(parts(field).get("schema"))
+
+
+def _texts(schema: Mapping[str | int, object], key: str | int) -> Iterator[str]:
+    """Yields the text of an entry, if there is one."""
+    with suppress(KeyError, ValueError, TypeError):
+        yield render(parse(importlib.import_module("pydantic_core").to_json(schema[key]).decode()))
+
+
+def _tag(schema: Mapping[str | int, object]) -> Iterator[str]:
+    """Yields the text of a field's only possible value."""
+    if schema.get("type") == "default":
+        schema = parts(schema["schema"])
+    if schema.get("type") == "literal" and len(expected := parts(schema["expected"])) == 1:
+        yield from _texts(expected, 0)
+
+
+def _holds(tree: object, value: object, hint: object) -> bool:
+    """Reports whether a tree holds a value unchanged, without reading it. The hint is that of the nearest field."""
+    cls, plain = value.__class__, value.value if isinstance(value, enum.Enum) else value
+    family, keys = shape(cls)
+    if type(value) not in (*SCALARS, dict, list) and _allows_any(hint):
+        return False  # it would come back as plain JSON
+    if family is None and not isinstance(plain, SCALARS):
+        return not any(hasattr(item, "get_secret_value") for item in (value if isinstance(value, set) else [value]))
+    if family is None:
+        return bool(plain == (json.loads(tree.digits) if isinstance(tree, Number) else tree))
+    if getattr(cls, "__pydantic_root_model__", False):
+        return _holds(tree, parts(value)["root"], getattr(cls, "model_fields")["root"].annotation)
+    if not isinstance(tree, (dict, list)) or keys is None and len(tree) != len(parts(value)):
+        return False
+    written, given = parts(tree), getattr(value, FIELDS_SET, parts(value))
+    if keys is None:
+        return all(_holds(written.get(key), item, hint) for key, item in members(value, tree).items())
+    infos = getattr(cls, "model_fields", {})
+    for name, item in parts(value).items():
+        key = keys.get(str(name), name)
+        hint = infos[name].annotation if name in infos else None if name in keys else object
+        if not (_holds(written[key], item, hint) if key in written else name not in given):
+            return False
+    return True
+
+
+def _allows_any(hint: object) -> bool:
+    return hint in (typing.Any, object, dict, list) or any(map(_allows_any, typing.get_args(hint)))
 
 
 def _unserializable(value: object, path: Path = ()) -> Path:
@@ -237,9 +349,11 @@ def _unserializable(value: object, path: Path = ()) -> Path:
 
 def _without_iterators(value: object) -> object:
     """Replaces pydantic's values for an Iterable, which can be read only once, with lists."""
-    if isinstance(value, Iterator):
+    if shape(value.__class__)[0] is None and isinstance(value, Iterator):
         value = list(value)
-    changes = {key: new for key, item in parts(value).items() if (new := _without_iterators(item)) is not item}
+    items = [pair for pair in parts(value).items() if type(pair[1]) not in SCALARS]
+    if not (changes := {key: new for key, item in items if (new := _without_iterators(item)) is not item}):
+        return value
     if not isinstance(value, (dict, list)) and not is_record(value.__class__):
         return with_parts(value, changes)
     for key, item in changes.items():  # in place, because the iterators are now used up
@@ -250,37 +364,62 @@ def _without_iterators(value: object) -> object:
     return value
 
 
-def _with_needed_defaults(value: object) -> object:
-    """Returns a value in which the unset fields that must be stored count as set."""
-    items = parts(value)
-    changes = {key: new for key, item in items.items() if (new := _with_needed_defaults(item)) is not item}
-    if (given := getattr(value, "__pydantic_fields_set__", None)) is not None:
-        for name, info in getattr(value.__class__, "model_fields").items():
-            if name not in given and _is_needed(info, items[name]):
-                changes.setdefault(name, items[name])
-    return with_parts(value, changes)
+class _Default(NamedTuple):
+    value: object
+    factory: Callable[[], object] | None
+    is_tag: bool
 
 
-def _is_needed(info: object, value: object) -> bool:
-    """Reports whether the value of an unset field was generated, was changed in place, or may be a union's tag."""
-    hint, factory = getattr(info, "annotation"), getattr(info, "default_factory")
-    if factory is None and value is None:
-        return False
-    if factory is None:
-        is_tag = typing.get_origin(hint) is Literal and len(typing.get_args(hint)) == 1
-        return is_tag or difference(value, getattr(info, "default")) is not None
-    if factory is type(value) and is_model(factory):
-        return bool(getattr(value, "model_fields_set"))
-    return not isinstance(value, (dict, set, frozenset, *SEQUENCES)) or len(value) > 0
+@functools.lru_cache(maxsize=4096)
+def _defaults(model: type) -> dict[str, _Default]:
+    def is_tag(hint: object) -> bool:
+        return typing.get_origin(hint) is Literal and len(typing.get_args(hint)) == 1
+
+    infos = getattr(model, "model_fields").items()
+    return {name: _Default(info.default, info.default_factory, is_tag(info.annotation)) for name, info in infos}
+
+
+def _with_defaults(value: object, unset: _Unset) -> object:
+    """Returns a value in which the unset fields that must be written count as set."""
+    if not (items := parts(value)):
+        return value
+    changes = {}
+    for key, item in items.items():
+        if type(item) not in SCALARS and (new := _with_defaults(item, unset)) is not item:
+            changes[key] = new
+    if (given := getattr(value, FIELDS_SET, None)) is not None:
+        defaults = _defaults(cast(type, value.__class__))
+        for name in defaults.keys() - given:
+            if unset in _PARTIAL_FORMS:
+                changes.pop(name, None)
+            if _is_written(defaults[name], items[name], unset):
+                changes[name] = _with_defaults(items[name], unset)
+    return with_parts(value, changes) if changes else value
+
+
+def _is_written(default: _Default, value: object, unset: _Unset) -> bool:
+    """Reports whether the value of an unset field was changed in place, was generated, or may be a union's tag."""
+    if default.factory is None:
+        if value is None:
+            return False
+        return default.is_tag and unset != "changed" or difference(value, default.value) is not None
+    if default.factory is type(value) and is_model(type(value)):
+        return bool(getattr(_with_defaults(value, "changed"), FIELDS_SET))
+    if unset not in _PARTIAL_FORMS:
+        return not isinstance(value, (dict, set, frozenset, *SEQUENCES)) or len(value) > 0
+    if isinstance(value, set) or shape(value.__class__)[0]:
+        with suppress(TypeError):  # the factory may take the other fields
+            fresh = default.factory()
+            return difference(value, fresh, True) is not None and difference(fresh, default.factory(), True) is None
+    return False
 
 
 def _with_sorted_sets(tree: object, value: object) -> object:
     """Sorts the lists that stand for sets, whose order differs between processes, so that a retry is recognized."""
     if isinstance(tree, list) and isinstance(value, (set, frozenset)):
         return sorted(tree, key=render)
-    items = parts(value).values()
-    if isinstance(tree, list) and len(tree) == len(items):
-        return list(map(_with_sorted_sets, tree, items))
-    if isinstance(tree, dict) and len(tree) == len(items):
-        return dict(zip(tree, map(_with_sorted_sets, tree.values(), items)))
+    if isinstance(tree, (dict, list)) and len(tree) == len(items := parts(value).values()):
+        for key, item in zip(tree if isinstance(tree, dict) else range(len(tree)), items):
+            if type(item) not in SCALARS:
+                tree[key] = _with_sorted_sets(tree[key], item)
     return tree

@@ -16,6 +16,7 @@ from ._cron import check_calendar
 from ._functions import Function, SinkFunction
 from ._json import READ_AS_STORED, Json, decode_as
 from ._mistakes import check_reply, check_returned, warn_if_frozen
+from ._results import Entity
 from ._schema import fields, full_name, without_none
 from ._steps import (
     Abandoned,
@@ -282,6 +283,16 @@ class Kind(Generic[S]):
     def _decode(self, cls: type[M], message: Json) -> M:
         """Converts a state or a reply for a typed client."""
         return decode_as(cls, message, self._apply_validators)
+
+    def _decode_states(self, entities: Sequence[Entity]) -> list[tuple[str, S]]:
+        """Converts a page of a list for a typed client."""
+        found = []
+        for entity in (entity for entity in entities if not entity.deleted):
+            try:
+                found.append((entity.id, self._decode(self.state, entity.state)))
+            except Exception as error:
+                raise ValueError(f"the state of {self.name}/{entity.id} cannot be read: {error}") from error
+        return found
 
     def _on_answer(self, to: ForeignCommand[C, R], handler: Callable[[Context, S, Answer[C, R]], object]) -> None:
         def run(c: Context, state: S, data: bytes) -> None:

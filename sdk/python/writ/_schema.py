@@ -162,7 +162,8 @@ def _json_field(declared: Attribute, owner: type) -> list[Field]:
     rules = [note for note in notes if not (type(note) is int or _marks_json(note) or _required([note]))]
     inner = typing.Optional[inner] if without_none(outer) else inner
     default = declared.default or annotated_default(hint, owner)
-    json = JsonField(inner, rules, default, getattr(marks[-1], "_removed_keys", ()))
+    options = marks[-1] if isinstance(marks[-1], AsJson) else AsJson()
+    json = JsonField(inner, rules, default, options._removed_keys, options._partial)
     return [Field(declared.name, number, "optional", Type("string", str), None, _required(notes), json)]
 
 

@@ -120,10 +120,7 @@ class Client:
         token = None
         while token != "":
             request = requests.typed(requests.page(kind.name, where, True, 1000, token))
-            found, token = self._run_as(
-                request,
-                lambda page: ([(e.id, kind._decode(kind.state, e.state)) for e in page[0] if not e.deleted], page[1]),
-            )
+            found, token = self._run_as(request, lambda page: (kind._decode_states(page[0]), page[1]))
             for pair in found:
                 yield pair
 

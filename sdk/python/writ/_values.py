@@ -1,61 +1,130 @@
 """Walks and compares the values of an app: containers, dataclasses, models and scalars."""
 
 import copy
+import functools
 import math
 import types
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from datetime import datetime
+from typing import cast
 
 from ._classes import is_model, is_record, names
 from ._jsontext import Path
 
 SCALARS = (str, int, float, bool, types.NoneType)
 SEQUENCES = (list, tuple, deque)
+FIELDS_SET = "__pydantic_fields_set__"
 
 
 def parts(value: object) -> Mapping[str | int, object]:
     """Returns the items of a container, or the fields and extra keys of a model or dataclass."""
-    if type(value) in SCALARS:
+    family, declared = shape(value.__class__)
+    if family is None:
         return {}
-    if isinstance(value, Mapping):
-        return value
-    if isinstance(value, SEQUENCES):
-        return dict(enumerate(value))
-    if not is_record(value.__class__):
-        return {}
-    own = getattr(value, "__dict__", {})  # reading a deprecated field as an attribute would warn
-    declared: dict[str | int, object] = {
-        name: own[name] if name in own else getattr(value, name, None) for name in names(value.__class__)
-    }
-    return declared | (getattr(value, "__pydantic_extra__", None) or {})
+    if family is Mapping:
+        return cast(Mapping[str | int, object], value)
+    if declared is None:
+        return dict(enumerate(cast(list[object], value)))
+    # Reading a deprecated field as an attribute would warn.
+    own: dict[str | int, object] = getattr(value, "__dict__", {})
+    if own.keys() != declared.keys():
+        own = {name: own[name] if name in own else getattr(value, name, None) for name in declared}
+    extra: dict[str | int, object] | None = getattr(value, "__pydantic_extra__", None)
+    return own | extra if extra else own
+
+
+def _shape(cls: type) -> tuple[object, dict[str, str] | None]:
+    """Returns what two values must have in common to be compared by their parts, which is None if they have none.
+
+    For a model or dataclass, it also returns the key under which each field is written.
+    """
+    if not is_record(cls):
+        return next((family for family in (Mapping, *SEQUENCES) if issubclass(cls, family)), None), None
+    infos = getattr(cls, "model_fields" if is_model(cls) else "__pydantic_fields__", {})
+    keys = {name: getattr(infos.get(name), "serialization_alias", None) or name for name in names(cls)}
+    return getattr(cls, "__pydantic_generic_metadata__", {}).get("origin") or cls, keys
+
+
+shape: Callable[[type], tuple[object, dict[str, str] | None]] = functools.lru_cache(maxsize=4096)(_shape)
+
+
+def members(value: object, tree: object) -> Mapping[str | int, object]:
+    """Returns the parts of a value by the keys or indexes that they have in its JSON tree."""
+    found, keys = parts(value), shape(value.__class__)[1]
+    if keys is not None and getattr(value.__class__, "__pydantic_root_model__", False):
+        return members(found["root"], tree)
+    if keys is not None and isinstance(tree, dict):
+        return {key if (key := keys.get(str(name), name)) in tree else name: item for name, item in found.items()}
+    if isinstance(tree, dict) and len(tree) == len(found) and tree.keys() != found.keys():
+        return dict(zip(tree, found.values()))
+    return found if isinstance(tree, dict) or isinstance(tree, list) and len(tree) == len(found) else {}
 
 
 def containers(value: object) -> dict[int, object]:
     """Returns a container or model, and those directly in it, by their ids. A shallow copy has some of the same."""
-    return {id(part): part for part in (value, *parts(value).values()) if _family(part) and part != ()}
+    candidates = value, *parts(value).values()
+    return {id(part): part for part in candidates if shape(part.__class__)[0] and (type(part) is not tuple or part)}
 
 
-def _family(value: object) -> object:
-    """Returns what two values must have in common to be compared by their parts, or None if they have no parts."""
-    if type(value) in SCALARS:
-        return None
-    if is_record(value.__class__):
-        return getattr(value, "__pydantic_generic_metadata__", {}).get("origin") or value.__class__
-    return next((cls for cls in (Mapping, *SEQUENCES) if isinstance(value, cls)), None)
+class _MarkedNames(set[str]):
+    """The names of a model's set fields. pydantic copies them with the model, and nothing else looks at the mark."""
+
+    mark: object = None
+
+    def __copy__(self) -> "_MarkedNames":
+        copied = _MarkedNames(self)
+        copied.mark = self.mark
+        return copied
+
+    def __reduce__(self) -> tuple[type, tuple[list[str]]]:
+        return set, (list(self),)
+
+    def __repr__(self) -> str:
+        return repr(set(self))
 
 
-def difference(a: object, b: object) -> Path | None:
-    """Returns the first place in which two values differ. Private attributes do not count."""
-    family = _family(a)
-    if family is None or family is not _family(b):
-        return None if family is None and (a is b or a == b or a != a and b != b) else ()  # NaN differs from itself
+def mark(value: object, label: object) -> None:
+    """Gives a model a label that its copies inherit. It ignores other values."""
+    if (given := getattr(value, FIELDS_SET, None)) is not None:
+        marked = _MarkedNames(given)
+        marked.mark = label
+        object.__setattr__(value, FIELDS_SET, marked)
+
+
+def mark_of(value: object) -> object:
+    return getattr(getattr(value, FIELDS_SET, None), "mark", None)
+
+
+def difference(a: object, b: object, only_set: bool = False) -> Path | None:
+    """Returns the first place in which two values differ. Private attributes do not count.
+
+    With only_set, neither do the fields that are unset in both.
+    """
+    family = shape(a.__class__)[0]
+    if family is None or a.__class__ is not b.__class__ and family is not shape(b.__class__)[0]:
+        return None if family is None and _is_equal(a, b) else ()
     first, second = parts(a), parts(b)
     if first.keys() != second.keys():
         return (next(key for key in (*first, *second) if key not in first or key not in second),)
+    given = getattr(a, FIELDS_SET) | getattr(b, FIELDS_SET) if only_set and hasattr(a, FIELDS_SET) else None
     for key, item in first.items():
-        if (path := difference(item, second[key])) is not None:
+        if type(item) in SCALARS and item == second[key] or given is not None and key not in given:
+            continue
+        if (path := difference(item, second[key], only_set)) is not None:
             return key, *path
     return None
+
+
+def _is_equal(a: object, b: object) -> bool:
+    if a is b or a == b or a != a and b != b:  # NaN differs from itself
+        return True
+    # A time in an hour that its zone repeats or skips equals none of another zone.
+    if isinstance(a, datetime) and isinstance(b, datetime):
+        return a.utcoffset() == b.utcoffset() and a.replace(tzinfo=None) == b.replace(tzinfo=None)
+    if isinstance(a, (set, frozenset)) and isinstance(b, (set, frozenset)) and len(a) == len(b):
+        return all(isinstance(item, datetime) and any(_is_equal(item, other) for other in b) for item in a - b)
+    return False
 
 
 def non_finite(value: object, path: Path = ()) -> Iterator[Path]:

@@ -2,7 +2,7 @@
 import { canonical, sorted } from "./canonical.js";
 import { Changes } from "./changes.js";
 import { type Declared, checkResult } from "./checks.js";
-import { marshal, marshalOver, unmarshal } from "./codec.js";
+import { marshal, unmarshal } from "./codec.js";
 import { Context, Turn, refusalOf } from "./context.js";
 import { failure } from "./failure.js";
 import { step as jsonStep } from "./jsonfield.js";
@@ -11,6 +11,7 @@ import { Limits } from "./limits.js";
 import { STRAY_PROMISE, isLoose, misbehave, warn, watchPromises, watchRequests } from "./mistakes.js";
 import { EMPTY, type Host, type RawCall, type Result, type Task, compare, succeeded } from "./protocol.js";
 import { formerProtoFiles, protoFiles } from "./protos.js";
+import { marshalOver } from "./rebuilt.js";
 import { Enum, type Fields, Message, type RequiredNames, type Types, declaredTypes } from "./schema.js";
 import { ForeignCommand, type StepQuery, stepQuery } from "./steps.js";
 import { Worker, type WorkerOptions } from "./worker.js";
@@ -104,8 +105,8 @@ export class App {
       for (const step of task.steps) {
         beginStep?.();
         turn = new Turn(task, step, state, exists, changes);
-        jsonStep.lossy = [];
-        jsonStep.completed = undefined;
+        jsonStep.turn = turn;
+        jsonStep.readings = jsonStep.completed = undefined;
         let result: Result;
         try {
           result = limit ? limit(() => this.runStep(turn)) : this.runStep(turn);
@@ -134,7 +135,7 @@ export class App {
         if (size > MAX_TASK_BYTES || result.delete || result.need || result.error || (beginStep && performance.now() > end)) break;
       }
     } finally {
-      jsonStep.lossy = jsonStep.completed = undefined;
+      jsonStep.turn = jsonStep.readings = jsonStep.completed = undefined;
       stopWatching();
     }
     return results;

@@ -143,7 +143,7 @@ export class Client {
     do {
       const path = pathOf([name]) + search({ ...selection(options), states, page_size: pageSize, page_token: token });
       const call: Call = new Call(this.cluster, { method: "GET", path, typed }, options), page = await call.run("entities");
-      yield* call.decode(() => entitiesOf(page, convert));
+      yield* call.decode(() => entitiesOf(name, page, convert));
       token = page.next_page_token?.toString();
     } while (token);
   }
@@ -177,7 +177,7 @@ export class Client {
               break;
             }
             call.succeeded();
-            yield { entities: call.decode(() => entitiesOf(batch, convert)), cursor: batch.cursor, caughtUp: batch.caught_up === true };
+            yield { entities: call.decode(() => entitiesOf(name, batch, convert)), cursor: batch.cursor, caughtUp: batch.caught_up === true };
             call = callFrom(batch.cursor);
           }
         }
@@ -283,11 +283,18 @@ function outcomeOf<R>(body: JsonObject, key: string, attempts: number): T.Outcom
   return { reply: body.reply as R, replayed: body.replayed === true, version: Number(body.version ?? 0), acceptedAt, key, attempts } as T.Outcome<R>;
 }
 
-function entitiesOf({ entities }: JsonObject, convert: Convert): T.Entity<unknown>[] {
+function entitiesOf(kind: string, { entities }: JsonObject, convert: Convert): T.Entity<unknown>[] {
+  const stateOf = ({ id, state }: JsonObject) => {
+    try {
+      return convert(state);
+    } catch (error) {
+      throw new TypeError(`the state of ${kind}/${String(id)} cannot be read: ${error instanceof Error ? error.message : String(error)}`);
+    }
+  };
   return (Array.isArray(entities) ? entities : []).filter(isObject).map((e) => ({
     id: String(e.id),
     version: Number(e.version),
-    state: convert(e.state),
+    state: stateOf(e),
     deleted: e.deleted === true,
     indexValue: e.index_value?.toString(),
   }) as T.Entity<unknown>);

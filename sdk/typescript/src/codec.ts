@@ -1,5 +1,6 @@
 /** Converts messages to and from the protobuf wire format. Unknown fields survive the round trip. */
-import { type JsonField, type Original, type Use, checkKeys, step } from "./jsonfield.js";
+import { type JsonField, type Original, type Purpose, type Use, step } from "./jsonfield.js";
+import { append } from "./jsonpairs.js";
 import { JsonError } from "./jsontext.js";
 import { Field, type Given, Message, type ValueType, jsonOf, textOf, zero } from "./schema.js";
 import { readText, textProblem } from "./text.js";
@@ -121,15 +122,30 @@ class Writer {
 
 /** Encodes a message. A value that does not fit its field throws a TypeError, which names the field. */
 export function marshal<T extends object>(type: Message<T>, message: Given<T>, depth = 0): Uint8Array {
-  return encode(type, message, depth, "stored");
+  return encode(type, message, depth, "any");
+}
+
+/** Is like marshal, and tells the JSON fields what is written. */
+export function marshalFor<T extends object>(purpose: Purpose, type: Message<T>, message: Given<T>): Uint8Array {
+  return encode(type, message, 0, purpose);
 }
 
 /** Is like marshal for a client's command or query, whose JSON fields the worker judges. */
 export function marshalInput<T extends object>(type: Message<T>, message: Given<T>): Uint8Array {
-  return encode(type, message, 0, "input");
+  return marshalFor("input", type, message);
 }
 
-function encode(type: Message<object>, message: object, depth: number, use: Use): Uint8Array {
+/** Encodes a key as the entry of a map has it. */
+export function encodeKey(type: ValueType, key: unknown): Uint8Array {
+  const out = new Writer();
+  put(out, 1, type, key, 0, "any");
+  return out.bytes();
+}
+
+/** Returns the stored text from which a message's JSON field was read, if it differs from that of the value. */
+export const ownOriginal = (message: object, json: JsonField) => (message as Values)[ORIGINALS]?.get(json);
+
+function encode(type: Message<object>, message: object, depth: number, purpose: Purpose): Uint8Array {
   if (depth > MAX_DEPTH) throw new TypeError(`the message is nested more than ${MAX_DEPTH} deep`);
   if (typeof message !== "object" || message === null || message instanceof Promise) throw new TypeError(`${String(message)} is not a ${type.name}`);
   const stray = Object.keys(message).find((name) => !type.names.has(name));
@@ -145,8 +161,9 @@ function encode(type: Message<object>, message: object, depth: number, use: Use)
       if (given === undefined) continue;
       const value = field.traits.variant ? variantValue(type, name, field.traits.variant, given) : given;
       const json = jsonOf(field.type);
-      if (json) put(out, field.number, field.type, json.write(value, values[ORIGINALS]?.get(json), use), depth, use);
-      else if (value !== undefined) putField(out, field, value, depth, use);
+      const text = json?.write(value, ownOriginal(message, json), step.replaced?.get(message)?.get(json), purpose, () => `${type.name}.${name}`);
+      if (json) put(out, field.number, field.type, text, depth, purpose);
+      else if (value !== undefined) putField(out, field, value, depth, purpose);
     } catch (error) {
       if (error instanceof JsonError) throw depth > 0 ? error.within(name) : error.within(type.name, name);
       throw new TypeError(`${type.name}.${name}: ${error instanceof Error ? error.message : String(error)}`);
@@ -156,43 +173,43 @@ function encode(type: Message<object>, message: object, depth: number, use: Use)
   return out.bytes();
 }
 
-function putField(out: Writer, { number, type, shape, key }: Field<unknown>, value: unknown, depth: number, use: Use): void {
+function putField(out: Writer, { number, type, shape, key }: Field<unknown>, value: unknown, depth: number, purpose: Purpose): void {
   if (shape === "plain" || shape === "optional") {
     const empty = type.name === "bytes" ? isBytes(value) && value.length === 0
       : type.name === "float" || type.name === "double" ? Object.is(value, 0) : value === zero(type) || (type.name === "enum" && value === 0);
     // A member is always written, so that its value does not depend on the default.
-    if (shape === "optional" || !empty || textOf(type)?.members) put(out, number, type, value, depth, use);
+    if (shape === "optional" || !empty || textOf(type)?.members) put(out, number, type, value, depth, purpose);
   } else if (key) {
     if (!isMap(value)) throw new TypeError("it is not a Map");
     if (Object.keys(value).length > 0) throw new TypeError("a Map does not store properties: write map.set(key, value)");
     for (const [k, v] of [...value].sort((a, b) => (a[0] < b[0] ? -1 : 1))) {
       const entry = new Writer();
-      put(entry, 1, key, k, depth, use);
-      put(entry, 2, type, v, depth, use);
+      put(entry, 1, key, k, depth, purpose);
+      put(entry, 2, type, v, depth, purpose);
       out.varint(number * 8 + LENGTH);
       out.delimited(entry.bytes());
     }
   } else if (!Array.isArray(value)) {
     throw new TypeError("it is not an array");
   } else if (wireOf(type) === LENGTH) {
-    for (const item of value as unknown[]) put(out, number, type, item, depth, use);
+    for (const item of value as unknown[]) put(out, number, type, item, depth, purpose);
   } else if (value.length > 0) {
     const packed = new Writer();
-    for (const item of value as unknown[]) putValue(packed, type, item, depth, use);
+    for (const item of value as unknown[]) putValue(packed, type, item, depth, purpose);
     out.varint(number * 8 + LENGTH);
     out.delimited(packed.bytes());
   }
 }
 
-function put(out: Writer, number: number, type: ValueType, value: unknown, depth: number, use: Use): void {
+function put(out: Writer, number: number, type: ValueType, value: unknown, depth: number, purpose: Purpose): void {
   out.varint(number * 8 + wireOf(type));
-  putValue(out, type, value, depth, use);
+  putValue(out, type, value, depth, purpose);
 }
 
-function putValue(out: Writer, type: ValueType, value: unknown, depth: number, use: Use): void {
+function putValue(out: Writer, type: ValueType, value: unknown, depth: number, purpose: Purpose): void {
   const { name } = type;
   if (type.name === "message") {
-    out.delimited(encode(type.of(), value as object, depth + 1, use));
+    out.delimited(encode(type.of(), value as object, depth + 1, purpose));
   } else if (type.name === "enum") {
     const number = typeof value === "string" ? type.of.numbers.get(value) : value;
     if (typeof number !== "number" || number !== (number | 0)) throw new TypeError(`${String(value)} is not a member of ${type.of.name}`);
@@ -208,8 +225,8 @@ function putValue(out: Writer, type: ValueType, value: unknown, depth: number, u
   } else if (name === "timestamp" && isDate(value) && value.getUTCFullYear() >= 1 && value.getUTCFullYear() <= 9999) {
     const seconds = Math.floor(value.getTime() / 1000), nanos = (value.getTime() - seconds * 1000) * 1e6;
     const stamp = new Writer();
-    if (seconds) put(stamp, 1, { name: "int64" }, seconds, depth, use);
-    if (nanos) put(stamp, 2, { name: "int32" }, nanos, depth, use);
+    if (seconds) put(stamp, 1, { name: "int64" }, seconds, depth, purpose);
+    if (nanos) put(stamp, 2, { name: "int32" }, nanos, depth, purpose);
     out.delimited(stamp.bytes());
   } else if ((name === "double" || name === "float") && typeof value === "number") {
     if (name === "float" && Number.isFinite(value) && !Number.isFinite(Math.fround(value))) throw new TypeError(`${value} is outside the range of float`);
@@ -301,42 +318,12 @@ export function readJson(message: object, name: string, { type, traits }: Field<
   Object.defineProperty(values, ORIGINALS, { value: originals, enumerable, writable: true, configurable: true });
 }
 
-/** Is like marshal for a state or table entry, which must keep the unknown keys that the handler has read. */
-export function marshalOver<T extends object>(type: Message<T>, message: Given<T>, old: () => Uint8Array): Uint8Array {
-  if (!step.lossy?.length) return marshal(type, message);
-  step.storing = true;
-  try {
-    const next = marshal(type, message);
-    checkReplacement(type, old(), next);
-    return next;
-  } finally {
-    step.storing = false;
-  }
-}
-
-/** Throws if a handler has rebuilt a message without the unknown keys in its JSON fields. */
-function checkReplacement(message: Message<object>, old: Uint8Array, next: Uint8Array, path = [message.name]): void {
-  const replaced = delimitedFields(old);
-  for (const [number, after] of delimitedFields(next)) {
-    const [name = "", field] = message.fields.get(number) ?? [], before = replaced.get(number);
-    if (!before || field?.shape !== "optional") continue;
-    if (field.type.name === "message") checkReplacement(field.type.of(), before, after, [...path, name]);
-    if (!jsonOf(field.type)) continue;
-    const was = decoder.decode(before), is = decoder.decode(after);
-    const read = (step.lossy ?? []).filter((reading) => reading.field === jsonOf(field.type) && reading.original.text === was).map(({ original }) => original);
-    try {
-      if (!read.some(({ kept }) => kept === is)) checkKeys(read, is);
-    } catch (error) {
-      throw (error as JsonError).within(...path, name);
-    }
-  }
-}
-
-function delimitedFields(data: Uint8Array): Map<number, Uint8Array> {
-  const found = new Map<number, Uint8Array>();
+/** Returns the values of an encoded message's fields. */
+export function byNumber(data: Uint8Array): Map<number, (bigint | Uint8Array)[]> {
+  const found = new Map<number, (bigint | Uint8Array)[]>();
   for (const reader = new Reader(data); reader.more(); ) {
-    const [number, wire] = reader.tag(), raw = reader.raw(wire);
-    if (wire === LENGTH) found.set(number, raw as Uint8Array);
+    const [number, wire] = reader.tag();
+    append(found, number, reader.raw(wire));
   }
   return found;
 }

@@ -1,7 +1,8 @@
 /** What a handler can do: the context, refusals, tables and journals. */
 import { type Change, Changes, search } from "./changes.js";
-import { marshal, marshalInput, marshalOver, unmarshal } from "./codec.js";
+import { marshal, marshalInput, unmarshal } from "./codec.js";
 import { type Address, type Caller, EMPTY, type Emission, type Entry, type Packed, type Page, type Rejection, type Result, type Step, type Task, type Waiting, compare, micros } from "./protocol.js";
+import { marshalOver } from "./rebuilt.js";
 import type { Given, Message } from "./schema.js";
 import { isDate } from "./values.js";
 

@@ -1,6 +1,6 @@
 /** Runs sink functions. Nothing waits for them, so they do not delay handlers. */
 import { runAttempt } from "./attempts.js";
-import { marshal, received } from "./codec.js";
+import { marshalFor, received } from "./codec.js";
 import { refusalOf } from "./context.js";
 import { failure } from "./failure.js";
 import { type Address, EMPTY, type RawCall, type Result } from "./protocol.js";
@@ -46,16 +46,25 @@ export type RunCall = (call: RawCall, quiet?: boolean) => Promise<Result>;
 /** Returns the runner of a function. Its promises never fail. */
 export function runnerOf<Q extends object, R extends object>(request: Message<Q>, reply: Message<R>, body: SinkFunction<Q, R, NumberedCall>): RunCall {
   return async ({ sink, key, tenant, source, id, message, timeout, in_doubt: inDoubt = false, traceparent = "", attempt = 1, deadline, ...rest }, quiet) => {
+    let decoded: Q;
+    try {
+      decoded = received(request, message.data ?? EMPTY);
+    } catch (error) {
+      const problem = error instanceof Error ? error.message : String(error);
+      if (!quiet) console.error(`writ: the sink ${sink} cannot read the request with the key ${key}: ${problem}`);
+      // The function has not run, so this attempt has had no effect.
+      return { not_yet: { pause: 0, reason: "UNREADABLE_REQUEST", message: `its request ${request.name}: ${problem}`.slice(0, 4096), unreachable: true } };
+    }
     const timeoutMs = Math.min(Math.ceil(timeout / 1000), MAX_TIMER_MS);
     const abort = new AbortController(), timer = setTimeout(() => abort.abort(), timeoutMs);
     const { unwanted = new AbortController().signal } = rest;
     let returned = false;
     try {
       const call = { key, tenant, source, id, inDoubt, traceparent, attempt, deadline: deadline ? new Date(deadline / 1000) : undefined, signal: abort.signal, unwanted };
-      const run = () => continueTrace(traceparent, () => body(call, received(request, message.data ?? EMPTY)));
+      const run = () => continueTrace(traceparent, () => body(call, decoded));
       const value = await runAttempt({ timeoutMs, repeatable: rest.key_window !== undefined }, run);
       returned = true;
-      const data = marshal(reply, reply.names.size === 0 ? {} : value);
+      const data = marshalFor("result", reply, reply.names.size === 0 ? {} : value);
       return data.length < MAX_REPLY ? { reply: data } : { reply: data.slice(0, MAX_REPLY), reply_size: data.length };
     } catch (error) {
       const decision = refusalOf(error);

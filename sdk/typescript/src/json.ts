@@ -49,7 +49,7 @@ export function withGetters(type: Message<object>, message: unknown): unknown {
     const value = fieldOf(message, name);
     const convert = (item: unknown) => (of.name === "message" && !traits.variant ? withGetters(of.of(), item) : item);
     if (jsonOf(of) && value !== undefined) {
-      copy[name] = parse(jsonOf(of)?.write(value, undefined, "input") ?? "", Number);
+      copy[name] = parse(jsonOf(of)?.write(value, undefined, undefined, "input", () => `${type.name}.${name}`) ?? "", Number);
     } else if (key && isObject(value)) {
       const entries: [unknown, unknown][] = isMap(value) ? [...value] : Object.entries(value);
       copy[name] = new Map(entries.map(([k, item]) => [k, convert(item)]));

@@ -1,13 +1,18 @@
-/** Reads and writes a JSON field, and refuses a write that would lose something. */
+/** Reads and writes a JSON field. A write stores only what has changed, and is refused if it would lose something. */
+import { Merger, type Part, aligned, completed, unknownKeys } from "./jsonmerge.js";
+import { type IsTag, append, isRelated, likeness } from "./jsonpairs.js";
 import {
-  Digits, JsonError, type Key, NOT_FINITE, type Path, ROUNDED, addedKeys, change, changedObject, containers, isEmpty, isInteger, isRounded, lostKeys,
-  parse, parseNumbers, partOf, setAt, stringify, textAt,
+  JsonError, type Key, NOT_FINITE, type Path, ROUNDED, addedKeys, change, changedObject, containers, convertedValues, entriesOf, isEmpty,
+  isEqual, isInteger, isMembers, isRounded, lostKeys, parse, partOf, setAt, stringify, textAt, treeOf,
 } from "./jsontext.js";
-import { type Issue, type StandardSchema, type Verdict, expectations, pathOf, validatorOf } from "./standardschema.js";
-import { copyOf, orUndefined } from "./values.js";
+import { type Issue, type StandardSchema, type Verdict, concernsTag, expectations, pathOf, validatorOf } from "./standardschema.js";
+import { copyOf, isDate, orUndefined } from "./values.js";
 
-/** What a message is. Only a stored one keeps the keys that its schema drops. Input is a client's command or query. */
+/** Why a message is read. Only a stored one keeps the keys that its schema drops. Input is a client's command or query. */
 export type Use = "stored" | "received" | "input";
+
+/** What is written: a state or table entry, a client's input, a sink function's reply, or an unchecked text. */
+export type Purpose = "any" | "state" | "input" | "result" | "draft";
 
 /** A stored text that differs from the text of its value. */
 export interface Original {
@@ -18,14 +23,41 @@ export interface Original {
   readonly rewritten: string | undefined;
   readonly lostKey: Path | undefined;
   readonly rounded: readonly number[];
+  /** The value as it was read. The handler gets a copy. */
+  readonly read: unknown;
+  /** The copy of each array and object in it. */
+  readonly copies: ReadonlyMap<unknown, unknown>;
 }
 
-/** What the running handler has read and written, because it can move a value into another message. */
+/** The text that was stored where a handler has put another message. */
+export interface Replaced {
+  readonly original: Original;
+  /** Whether its unknown keys must not be lost. */
+  readonly guarded: boolean;
+}
+
+/** The texts that a handler has read, because it can move a value into another message. */
+export class Readings {
+  readonly byText = new Map<JsonField, Map<string, Original[]>>();
+  readonly byContainer = new Map<unknown, { field: JsonField; original: Original }[]>();
+  readonly rounded = new Set<number>();
+
+  add(field: JsonField, original: Original, value: unknown): void {
+    const texts = this.byText.get(field) ?? new Map<string, Original[]>();
+    this.byText.set(field, texts);
+    append(texts, original.text, original);
+    for (const container of containers(value)) append(this.byContainer, container, { field, original });
+  }
+}
+
+/** What the running handler has read and written. */
 export const step: {
-  /** The values that lack something of the texts from which they were read. It is undefined outside handlers. */
-  lossy?: { field: JsonField; containers: unknown[]; original: Original }[] | undefined;
-  /** Whether the state or a table entry is being written, and not a reply or an event. */
-  storing?: boolean;
+  /** It is undefined outside handlers. */
+  turn?: { readonly promises: unknown[] } | undefined;
+  /** It is undefined until the handler reads a text that differs from the text of its value. */
+  readings?: Readings | undefined;
+  /** What the fields of the messages in a state or table entry replace, while that is written. */
+  replaced?: ReadonlyMap<object, ReadonlyMap<JsonField, Replaced>> | undefined;
   /** The values to which writing has added defaults, so that a reply and the state get the same ones. */
   completed?: Map<unknown, { given: string; text: string }> | undefined;
   /** Whether a default was filled in, so that another run may have another result. */
@@ -37,18 +69,32 @@ const CHANGED = "would come back changed: give the value as its schema reads it"
 const TIME = /20\d\d|\d:\d\d|\d{9}/;
 /** How often a default must repeat to count as a constant, because it may be a random choice between few values. */
 const REPEATS = 20;
-const MAX_CONSTANTS = 1000;
-/** Each key that may have been renamed costs another validation. */
-const MAX_RENAMED = 32;
+/** A small text is read more often, within these limits, because one of the choices may be rare. */
+const MAX_REPEATS = 500, MAX_REPEATED_BYTES = 100_000;
+const MAX_NAMES = 1000;
+/** Each key that may have been renamed, or may be a tag, costs another validation. */
+const MAX_PROBES = 64;
+const PROBE = "another value";
 
 export class JsonField {
   private hasDefault = true; // until the schema has shown that it has none
   private readonly validate: (value: unknown) => Verdict;
-  /** The names of the keys whose defaults have repeated often enough. */
-  private readonly constants = new Set<unknown>();
+  /** Whether the default of a key is a constant, by the key's name. */
+  private readonly isConstant = new Map<unknown, boolean>();
+  /** The fields for which a client has been warned. */
+  private readonly warned = new Set<string>();
 
   constructor(number: number, private readonly schema: StandardSchema | undefined, private readonly removed: readonly string[] = []) {
-    this.validate = schema === undefined ? (value) => ({ value }) : validatorOf(schema, `the JSON field ${number}`);
+    const validate = schema === undefined ? (value: unknown) => ({ value }) : validatorOf(schema, `the JSON field ${number}`);
+    this.validate = (value) => {
+      const count = step.turn?.promises.length ?? 0;
+      try {
+        return validate(value);
+      } catch (error) {
+        step.turn?.promises.splice(count); // zod makes promises if a schema throws, which is no mistake of the handler
+        throw error;
+      }
+    };
   }
 
   /** Returns the value of a field that is not set. */
@@ -74,86 +120,190 @@ export class JsonField {
     if (use === "input" && rounded.length > 0) stringify(value, new Set(rounded)); // it throws if the value has one of them
     const rewritten = rewrite(value, text, use);
     if (rewritten === text) return { value };
-    value = copyOf(value); // it may have a default, which entities must not share
+    const read = value, copies = new Map<unknown, unknown>();
+    value = copyOf(read, copies); // it may have a default, which entities must not share
+    const readings = step.turn ? (step.readings ??= new Readings()) : undefined;
+    for (const number of rounded) readings?.rounded.add(number);
     const tree = treeOf(text), added = rewritten === undefined ? [] : [...addedKeys(tree, value)];
-    const lost = Array.from(lostKeys(tree, value), (path) => ({ path, text: textAt(tree, path) ?? "" }));
-    const lostKey = use === "stored" ? this.unknownKey(text, lost, added) : undefined;
-    const moved = new Set(lost.map((key) => key.text)), defaults = added.filter((key) => !isEmpty(key.text) && !moved.has(key.text));
-    const generated = use === "stored" ? this.generated(text, defaults) : defaults;
-    for (const { path } of generated) setAt(tree, path, path.reduce(partOf, value));
-    const original = { text, kept: generated.length > 0 ? stringify(tree) : text, rewritten, lostKey, rounded };
+    const lost = Array.from(lostKeys(tree, value), (path) => textAt(tree, path) ?? ""), moved = new Set(lost.filter((item) => !isEmpty(item)));
+    if (use !== "stored") {
+      step.generated ||= added.some((key) => !isEmpty(key.text) && !moved.has(key.text));
+      return { value };
+    }
+    const [lostKey] = lost.length > 0 ? unknownKeys(this.aligned(text, read)) : [];
+    const generated = this.generated(text, added, moved);
+    for (const { path } of generated) setAt(tree, path, path.reduce(partOf, read));
+    const longer = generated.length > 0 ? stringify(tree) : text, kept = longer === text || this.readsAs(longer, read) ? longer : text;
+    const original = { text, kept, rewritten, lostKey, rounded, read, copies };
     step.generated ||= generated.length > 0;
-    if (lostKey || rounded.length > 0) step.lossy?.push({ field: this, containers: use === "stored" ? containers(value) : [], original });
-    return use === "stored" ? { value, original } : { value };
+    readings?.add(this, original, value);
+    return { value, original };
   }
 
-  /** Returns the defaults that another reading may not repeat. A schema does not tell them from constants. */
-  private generated(text: string, defaults: readonly Key[]): Key[] {
-    const readings: unknown[] = [];
+  /** Returns the added keys that another reading may not repeat. A schema does not tell them from constants. */
+  private generated(text: string, added: readonly Key[], moved: ReadonlySet<string>): Key[] {
+    const readings: unknown[] = [], most = Math.max(REPEATS, Math.min(MAX_REPEATS, Math.floor(MAX_REPEATED_BYTES / text.length)));
     const repeats = (key: Key, n: number) => textAt((readings[n] ??= orUndefined(() => this.load(text))), key.path) === key.text;
-    return defaults.filter((key) => {
-      if (TIME.test(key.text)) return true;
-      for (let n = this.constants.has(nameOf(key)) ? 1 : REPEATS; n > 0; n--) if (!repeats(key, n)) return true;
-      if (this.constants.size < MAX_CONSTANTS) this.constants.add(nameOf(key));
-      return false;
+    return added.filter((key) => {
+      if (key.text === "[]" || key.text === "{}") return false;
+      if (TIME.test(key.text)) return !moved.has(key.text);
+      const name = key.path[key.path.length - 1], known = this.isConstant.get(name), hasRoom = known !== undefined || this.isConstant.size < MAX_NAMES;
+      let isConstant = known ?? true;
+      for (let n = known ? 1 : hasRoom ? most : REPEATS; n > 0 && isConstant; n--) isConstant = repeats(key, n);
+      if (hasRoom) this.isConstant.set(name, isConstant);
+      return !isConstant;
     });
   }
 
-  /** Returns the first dropped key that the schema has not renamed, and that may not be removed. */
-  private unknownKey(text: string, lost: readonly Key[], added: readonly Key[]): Path | undefined {
-    const placeOf = (key: Key) => JSON.stringify([key.path.slice(0, -1), key.text]);
-    const equals = new Map(lost.map((key) => [placeOf(key), [] as Key[]])), renamed = new Set<string>();
-    for (const key of added) equals.get(placeOf(key))?.push(key);
-    for (const key of lost.filter(({ path }) => !this.isRemoved(path))) {
-      const targets = equals.get(placeOf(key)) ?? [], names = JSON.stringify([key, ...targets].map(nameOf));
-      if (renamed.has(names)) continue;
-      if (targets.length === 0 || renamed.size === MAX_RENAMED || !this.isRenamed(text, key, targets)) return key.path;
-      renamed.add(names);
+  /** Matches a text with its value, after applying the schema's renames and removedKeys to it. */
+  private aligned(text: string, value: unknown): Part {
+    const probed = new Map<string, string | undefined>();
+    const newName = (item: unknown, added: [string | number, unknown][], path: Path) => {
+      let targets = added.filter(([, other]) => isEqual(item, other));
+      if (targets.length === 0) { // an object or array may have unknown keys of its own
+        targets = added.filter(([, other]) => (Array.isArray(item) ? Array.isArray(other) : isMembers(item) && isMembers(other)));
+        targets.sort(([, a], [, b]) => likeness(item, b) - likeness(item, a));
+      }
+      const names = JSON.stringify([path[path.length - 1], ...targets.map(([name]) => name)]);
+      if (targets.length > 0 && !probed.has(names) && probed.size < MAX_PROBES) { // a default may only happen to be equal
+        const other = orUndefined(() => path.slice(0, -1).reduce(partOf, this.load(withProbe(text, path))));
+        probed.set(names, targets.find(([name, target]) => !isEqual(partOf(other, name), target))?.[0].toString());
+      }
+      return probed.get(names);
+    };
+    return aligned(treeOf(text), value, (stored, read, path) => {
+      const kept: [string, unknown][] = [], added = new Map(entriesOf(read).filter(([name]) => partOf(stored, name) === undefined));
+      for (const [key, item] of Object.entries(stored)) {
+        const name = partOf(read, key) === undefined ? newName(item, [...added], [...path, key]) : key;
+        if (name !== undefined || !this.isRemoved([...path, key])) kept.push([name ?? key, item]);
+        added.delete(name ?? key);
+      }
+      return Object.fromEntries(kept);
+    });
+  }
+
+  /** Finds the tags in a text by what the schema says about another value in their place. */
+  private tagsIn(text: string): IsTag {
+    const probed = new Map<string, boolean>();
+    return (key, value) => {
+      const path = probed.has(key) || probed.size === MAX_PROBES ? undefined : find(treeOf(text), key, value);
+      if (path) {
+        const issues = orUndefined(() => this.judge([parseExact(withProbe(text, path))]).issues) ?? [];
+        const [, , issue] = [...expectations(issues)].find(([at]) => isSamePath(at, path)) ?? [];
+        probed.set(key, issue !== undefined && concernsTag(issue));
+      }
+      return probed.get(key) === true;
+    };
+  }
+
+  /** Returns the text of a value. name is that of the field, for a warning. */
+  write(value: unknown, own: Original | undefined, over: Replaced | undefined, purpose: Purpose, name: () => string): string {
+    if (purpose === "draft") return orUndefined(() => stringify(value)) ?? "null";
+    if (!own && !step.readings) return this.dump(value, stringify(value), purpose, name);
+    const originals = [...new Set([...(own ? [own] : []), ...this.moved(value)])], isStored = purpose === "state" || !step.turn;
+    const guarded = [...(isStored ? originals : []), ...(over?.guarded ? [over.original] : [])], placed = own ?? over?.original;
+    const unchanged = (originals.length === 0 && placed ? [placed] : originals).find((original) => this.isUnchanged(value, original));
+    if (unchanged) {
+      checkKeys(guarded.filter(({ text }) => text !== unchanged.text), unchanged.kept);
+      return unchanged.kept;
+    }
+    const rounded = new Set([...originals.flatMap((original) => original.rounded), ...(step.readings?.rounded ?? [])]);
+    // A reply or an event gets no unknown keys of a value from which it was only derived.
+    const sources = originals.filter((original) => isStored || original === own || original.copies.get(original.read) === value);
+    const merged = this.merge(value, placed, sources, guarded, rounded, purpose);
+    if (merged !== undefined) return merged;
+    const given = stringify(value, rounded);
+    checkKeys(guarded, given);
+    return this.dump(value, given, purpose, name);
+  }
+
+  /** Returns the texts of the read values that share an object with a value. */
+  private moved(value: unknown): Original[] {
+    const found = step.readings ? containers(value).flatMap((part) => step.readings?.byContainer.get(part) ?? []) : [];
+    return found.filter(({ field, original }) => field.schema === this.schema || original.copies.get(original.read) === value).map(({ original }) => original);
+  }
+
+  /** Returns a stored text with the changes of a value, or undefined if no such text reads as that value. */
+  private merge(value: unknown, placed: Original | undefined, read: Original[], guarded: Original[], rounded: Set<number>, purpose: Purpose): string | undefined {
+    const originals = [...new Set(placed ? [placed, ...read] : read)], [first] = originals;
+    if (!first) return undefined;
+    const isTag = this.tagsIn(first.kept), merger = new Merger(isTag);
+    const [root] = originals.map((original) => {
+      const part = this.aligned(original.kept, original.read);
+      merger.add(part, original.copies);
+      return part;
+    });
+    const merged = orUndefined(() => merger.merge(placed || (isMembers(value) && isRelated(first.read, value, isTag)) ? root : undefined, value));
+    if (merged === undefined) return undefined; // the value contains itself
+    const path = merger.lostKey();
+    if (path && !isEqual(value, []) && guarded.some(({ lostKey }) => lostKey)) throw loss(path);
+    const whole = purpose === "input" ? undefined : orUndefined(() => this.complete(value, stringify(value)).read);
+    // A removed key may have implied others, or have a generated default.
+    for (const given of [value, undefined]) {
+      const text = textWithinLimits(completed(merged, whole ?? value, given), rounded);
+      if (text !== undefined && (whole === undefined ? orUndefined(() => !change(value, this.load(text))) : this.readsAs(text, whole))) return text;
     }
     return undefined;
   }
 
-  /** Reports whether a new key has its value from a dropped one. A default may only happen to be equal. */
-  private isRenamed(text: string, key: Key, targets: readonly Key[]): boolean {
-    const probe = treeOf(text);
-    setAt(probe, key.path, "another value");
-    const read = orUndefined(() => this.load(stringify(probe)));
-    return targets.some(({ path }) => textAt(read, path) !== key.text);
+  /** Returns the text that stands for a whole value, whose own text is given. */
+  private dump(value: unknown, given: string, purpose: Purpose, name: () => string): string {
+    // The worker judges a client's input, and generates its defaults, so that a retry sends the same text.
+    if (purpose === "input") return this.checkInput(value, given, name);
+    try {
+      return this.complete(value, given).text;
+    } catch (error) {
+      if (purpose === "result" && error instanceof JsonError && this.holds(given, value)) return given;
+      throw error;
+    }
   }
 
-  write(value: unknown, own: Original | undefined, use: Use): string {
-    const lossy = step.lossy ?? [];
-    const parts = new Set(lossy.length > 0 ? containers(value) : []);
-    const moved = lossy.filter((read) => read.containers[0] === value || (read.field.schema === this.schema && read.containers.some((part) => parts.has(part))));
-    const originals = [...(own ? [own] : []), ...moved.map((read) => read.original)], replaced = step.storing || !step.lossy ? originals : [];
-    const unchanged = originals.find((original) => this.isUnchanged(value, original));
-    if (unchanged) {
-      checkKeys(replaced.filter(({ text }) => text !== unchanged.text), unchanged.kept);
-      return unchanged.kept;
-    }
-    const given = stringify(value, new Set([...originals, ...lossy.map((read) => read.original)].flatMap((original) => original.rounded)));
-    checkKeys(replaced, given);
-    // The worker judges a client's input, and generates its defaults, so that a retry sends the same text.
-    if (use === "input") return this.checkInput(value, given);
+  /** Returns a value with the defaults that it lacks, and the text of that. It throws if the value would change. */
+  private complete(value: unknown, given: string): { read: unknown; text: string } {
     const earlier = step.completed?.get(value);
     const read = this.readBack(value, earlier?.given === given ? earlier.text : given), text = stringify(read);
-    if (text.length === given.length) return text; // nothing was added
+    if (text.length === given.length) return { read, text }; // nothing was added
     this.readBack(read, text);
-    if (step.lossy) (step.completed ??= new Map()).set(value, { given, text });
+    if (step.turn) (step.completed ??= new Map()).set(value, { given, text });
     step.generated = true;
-    return text;
+    return { read, text };
   }
 
-  /** Returns the text of a client's input, unless the schema would turn a Date or a similar object into something else. */
-  private checkInput(value: unknown, text: string): string {
-    const path = changedObject(value, orUndefined(() => this.load(text)));
-    if (path) throw new JsonError(path, CHANGED);
+  /** Reports whether a text holds a value unchanged, although the schema refuses it or drops some of its keys. */
+  private holds(text: string, value: unknown): boolean {
+    const read = orUndefined(() => this.load(text));
+    if (read !== undefined && change(value, read, true)) return false;
+    // A Date or a bigint comes back only where the schema expects something.
+    const paths = [...convertedValues(value)].filter((path) => path.reduce(partOf, read) === undefined), root = [parseExact(text)];
+    if (!paths.map((path) => path.reduce(partOf, value)).every((item) => isDate(item) || typeof item === "bigint")) return false;
+    for (const path of paths) setAt(root, [0, ...path], { [PROBE]: true });
+    const expected = new Set(Array.from(expectations(orUndefined(() => this.validate(root[0]).issues) ?? []), ([path]) => JSON.stringify(path)));
+    return paths.every((path) => expected.has(JSON.stringify(path.map(String))));
+  }
+
+  /**
+   * Returns the text of a client's input, unless the schema would turn a Date or a similar object into something else.
+   * It warns once if the worker would read any other part differently.
+   */
+  private checkInput(value: unknown, text: string, name: () => string): string {
+    const read = orUndefined(() => this.load(text)), refused = changedObject(value, read);
+    if (refused) throw new JsonError(refused, CHANGED);
+    const got = read === undefined && value === null ? this.absent() : read, path = got === undefined ? undefined : change(value, got);
+    if (path && !this.warned.has(name())) {
+      this.warned.add(name());
+      console.warn(`writ: the handler will not get ${name()}${path.map((key) => `.${String(key).slice(0, 64)}`).join("")} as it was given, because the schema changes or drops it: `
+        + "give a value that the schema returns unchanged, unless you mean it to be converted");
+    }
     return text;
   }
 
   private isUnchanged(value: unknown, { kept, rewritten }: Original): boolean {
-    return orUndefined(() => stringify(value)) === rewritten && orUndefined(() => {
-      const read = this.load(kept);
+    return orUndefined(() => stringify(value)) === rewritten && this.readsAs(kept, value);
+  }
+
+  private readsAs(text: string, value: unknown): boolean {
+    return orUndefined(() => {
+      const read = this.load(text);
       return !change(value, read) && !change(read, value);
     }) === true;
   }
@@ -172,13 +322,17 @@ export class JsonField {
 
   /** Returns the value of a text, and adds the numbers that it has rounded to a list. */
   private load(text: string, rounded: number[] = []): unknown {
-    const root = [parseExact(text, rounded)];
-    let verdict = this.validate(root[0]);
-    if (verdict.issues && convertExpected(root, verdict.issues)) verdict = this.validate(root[0]);
+    const root = [parseExact(text, rounded)], verdict = this.judge(root);
     if (!verdict.issues) return verdict.value;
     const [first] = verdict.issues, path = pathOf(first);
     const isLarge = typeof path.reduce(partOf, root[0]) === "bigint" && (first as { expected?: unknown }).expected === "number";
     throw new JsonError(path, isLarge ? ROUNDED : first?.message || "is not valid");
+  }
+
+  /** Validates the only element of an array, after converting it as the schema expects. */
+  private judge(root: unknown[]): Verdict {
+    const verdict = this.validate(root[0]);
+    return verdict.issues && convertExpected(root, verdict.issues) ? this.validate(root[0]) : verdict;
   }
 
   private isRemoved(path: Path): boolean {
@@ -187,8 +341,33 @@ export class JsonField {
   }
 }
 
-const treeOf = (text: string) => parseNumbers(text, (digits) => new Digits(digits));
-const nameOf = ({ path }: Key) => path[path.length - 1];
+const isSamePath = (a: Path, b: Path) => a.length === b.length && a.every((key, i) => String(key) === String(b[i]));
+
+/** Is like stringify, but returns undefined if the whole tree is too large. */
+function textWithinLimits(tree: unknown, rounded: ReadonlySet<number>): string | undefined {
+  try {
+    return stringify(tree, rounded);
+  } catch (error) {
+    if (error instanceof JsonError && error.path.length === 0) return undefined;
+    throw error;
+  }
+}
+
+/** Returns a text with another value in one place. */
+function withProbe(text: string, path: Path): string {
+  const tree = treeOf(text);
+  setAt(tree, path, PROBE);
+  return stringify(tree);
+}
+
+/** Returns the first place of a key with a value. */
+function find(tree: unknown, key: string, value: string): Path | undefined {
+  for (const [name, item] of entriesOf(tree)) {
+    const path = name === key && item === value ? [] : find(item, key, value);
+    if (path) return [name, ...path];
+  }
+  return undefined;
+}
 
 /** Returns the text of a value that was just read, if it has one. It refuses input that was read as NaN or Infinity. */
 function rewrite(value: unknown, text: string, use: Use): string | undefined {
@@ -234,9 +413,13 @@ function converted(value: unknown, expected: string): unknown {
 }
 
 /** Throws if a new text replaces one with unknown keys. Clearing a field is no accident. */
-export function checkKeys(originals: readonly Original[], text: string): void {
+function checkKeys(originals: readonly Original[], text: string): void {
   const path = originals.find(({ lostKey }) => lostKey)?.lostKey;
-  if (!path || text === "null" || text === "[]") return;
+  if (path && text !== "null" && text !== "[]") throw loss(path);
+}
+
+function loss(path: Path): JsonError {
   const pattern = JSON.stringify(path.map((key) => (typeof key === "number" ? "*" : key.slice(0, 64))).join("."));
-  throw new JsonError(path, `is stored, but the schema does not know it, so this write would lose it: declare the key, or remove it with { removedKeys: [${pattern}] }`);
+  const advice = `declare the key, change its object in place, or remove it with { removedKeys: [${pattern}] }`;
+  return new JsonError(path, `is stored, but the schema does not know it, so this write would lose it: ${advice}`);
 }

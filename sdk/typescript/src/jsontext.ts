@@ -8,6 +8,7 @@ const FLOAT_DIGITS = 17;
 const EMPTY_TEXTS = ["null", "false", "0", '""', "[]", "{}"];
 
 export type Path = readonly (string | number)[];
+export type Members = Record<string | number, unknown>;
 
 /** A value inside a JSON field cannot be read or written. */
 export class JsonError extends TypeError {
@@ -63,6 +64,9 @@ export function parseNumbers(text: string, convert: (digits: string) => unknown)
     return Object.fromEntries(Object.entries(value).map(([key, member]) => [scalars[Number(key)], member]));
   });
 }
+
+/** Parses a valid text, and keeps its numbers as they are written. */
+export const treeOf = (text: string) => parseNumbers(text, (digits) => new Digits(digits));
 
 export const isInteger = (digits: string) => /^-?\d+$/.test(digits);
 
@@ -121,8 +125,23 @@ const describe = (value: unknown) => (value === undefined ? "undefined" : `a ${t
 const isRecord = (value: unknown): value is Record<string, unknown> => tagOf(value) === "Object" && !(value instanceof Digits);
 const hasToJson = (value: unknown): value is { toJSON(): unknown } => typeof (value as { toJSON?: unknown } | undefined)?.toJSON === "function";
 
+/** Reports whether a value is written as an object with its properties. */
+export const isMembers = (value: unknown): value is Members => typeof value === "object" && isRecord(value) && !hasToJson(value);
+
+/** Returns the text of a value, or a description if it has none. */
+export const textOf = (value: unknown) => (value instanceof Digits ? value.text : orUndefined(() => stringify(value)) ?? `${describe(value)} ${typeof value === "number" ? value : ""}`);
+
+/** Reports whether two values have the same text, except for the order of keys. */
+export function isEqual(a: unknown, b: unknown): boolean {
+  if (a === b) return true;
+  if (Array.isArray(a) || Array.isArray(b)) return Array.isArray(a) && Array.isArray(b) && a.length === b.length && a.every((item, i) => isEqual(item, b[i]));
+  if (!isMembers(a) || !isMembers(b)) return a !== undefined && b !== undefined && !isMembers(a) && !isMembers(b) && textOf(a) === textOf(b);
+  const entries = entriesOf(a);
+  return entries.length === entriesOf(b).length && entries.every(([key, item]) => isEqual(item, partOf(b, key)));
+}
+
 /** Returns the elements of an array, or the defined properties of an object. */
-function entriesOf(value: unknown): [string | number, unknown][] {
+export function entriesOf(value: unknown): [string | number, unknown][] {
   if (Array.isArray(value)) return [...value.entries()];
   return isRecord(value) ? Object.entries(value).filter(([, item]) => item !== undefined) : [];
 }
@@ -133,15 +152,15 @@ export function partOf(value: unknown, key: string | number): unknown {
   return has ? (value as Record<string | number, unknown>)[key] : undefined;
 }
 
-/** Returns the first place in which a value has come back changed. It may have gained properties. */
-export function change(given: unknown, read: unknown): Path | undefined {
+/** Returns the first place in which a value has come back changed. It may have gained properties, and with mayDrop lost some. */
+export function change(given: unknown, read: unknown, mayDrop = false): Path | undefined {
   if (typeof given !== "object" || typeof read !== "object" || !given || !read) return given === read ? undefined : [];
   const sameClass = isPlain(given) ? isPlain(read) : Array.isArray(given) || isDate(given) || given.constructor === read.constructor;
   if (!sameClass || tagOf(given) !== tagOf(read) || (Array.isArray(given) && given.length !== (read as unknown[]).length)) return [];
   if (isMap(given) || isSet(given) || isBytes(given)) return change([...given], [...(read as Iterable<unknown>)]) && [];
   if (hasToJson(given) && hasToJson(read)) return change(given.toJSON(), read.toJSON());
   for (const [key, item] of entriesOf(given)) {
-    const path = change(item, partOf(read, key));
+    const path = mayDrop && typeof key === "string" && partOf(read, key) === undefined ? undefined : change(item, partOf(read, key), mayDrop);
     if (path) return [key, ...path];
   }
   return undefined;
@@ -156,6 +175,12 @@ export function changedObject(given: unknown, read: unknown): Path | undefined {
     if (path) return [key, ...path];
   }
   return undefined;
+}
+
+/** Yields the places of the values that JSON holds in another form, such as a Date. */
+export function* convertedValues(value: unknown, path: Path = []): Generator<Path> {
+  if (isPlain(value) ? !hasToJson(value) : Array.isArray(value)) for (const [key, item] of entriesOf(value)) yield* convertedValues(item, [...path, key]);
+  else if (typeof value === "bigint" ? Number.isSafeInteger(Number(value)) : typeof value === "object" && value) yield path;
 }
 
 /** Yields the keys that reading has dropped. */

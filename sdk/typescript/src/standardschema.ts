@@ -49,3 +49,10 @@ export function* expectations(issues: readonly Issue[], outer: Path = []): Gener
     yield* expectations(unionErrors?.flatMap((error) => error.issues ?? []) ?? [], outer);
   }
 }
+
+/** Reports whether an issue is that of a key which tells the variants of a union apart, or has one possible value. */
+export function concernsTag(issue: Issue): boolean {
+  const { code, type, note, values } = issue as { code?: string; type?: string; note?: string; values?: unknown[] };
+  const isOfZod4 = /discriminator/.test(note ?? "") || (code === "invalid_value" && values?.length === 1);
+  return isOfZod4 || code === "invalid_union_discriminator" || code === "invalid_literal" || type === "variant" || type === "literal";
+}

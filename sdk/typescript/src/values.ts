@@ -42,10 +42,11 @@ export function inheritedGetters(value: object): string[] {
   return [...names, ...inheritedGetters(parent)];
 }
 
-/** Copies arrays, plain objects, dates and bytes, at any depth. */
-export function copyOf(value: unknown): unknown {
+/** Copies arrays, plain objects, dates and bytes, at any depth. It can note the copy of each array and object in a map. */
+export function copyOf(value: unknown, copies?: Map<unknown, unknown>): unknown {
   if (typeof value !== "object") return value;
-  if (Array.isArray(value)) return value.map(copyOf);
-  if (isPlain(value)) return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, copyOf(item)]));
-  return isDate(value) ? new Date(value) : isBytes(value) ? value.slice() : value;
+  if (!Array.isArray(value) && !isPlain(value)) return isDate(value) ? new Date(value) : isBytes(value) ? value.slice() : value;
+  const copy = Array.isArray(value) ? value.map((item) => copyOf(item, copies)) : Object.fromEntries(Object.entries(value).map(([key, item]) => [key, copyOf(item, copies)]));
+  copies?.set(value, copy);
+  return copy;
 }

@@ -1,7 +1,7 @@
 // JSON fields without a schema.
-import { deepStrictEqual as equal, throws } from "node:assert";
+import { deepStrictEqual as equal, rejects, throws } from "node:assert";
 import { test } from "node:test";
-import { App, decode, json, marshal, oneof, str, unmarshal } from "writ";
+import { App, Client, decode, json, marshal, oneof, str, unmarshal } from "writ";
 import { parseObject } from "../dist/json.js";
 import { parseNumbers } from "../dist/jsontext.js";
 
@@ -21,11 +21,11 @@ test("a response with fractions is parsed once", (t) => {
   equal(parse.mock.callCount(), 1);
 });
 
-test("only a change rewrites the text", () => {
+test("only what has changed is rewritten", () => {
   const text = '{ "b": 1.50, "a": [] }', doc = read(text);
   equal([textOf(doc), doc], [text, { data: { b: 1.5, a: [] } }]);
   doc.data.a.push(1);
-  equal(textOf(doc), '{"b":1.5,"a":[1]}');
+  equal(textOf(doc), '{"b":1.50,"a":[1]}');
 });
 
 test("a value that would change is refused", () => {
@@ -46,9 +46,11 @@ test("numbers are not rounded", () => {
     const doc = read(`{"n":${digits}}`);
     equal(textOf({ ...doc }), `{"n":${digits}}`);
     doc.data.other = 1;
-    throws(() => textOf(doc), /data\.n: .*rounded/);
+    equal(textOf(doc), `{"n":${digits},"other":1}`);
+    doc.data.copy = doc.data.n;
+    throws(() => textOf(doc), /data\.copy: .*rounded/);
   }
-  equal(textOf(Object.assign(read("[0.10000000000000001]"), { data: [0.1, 1] })), "[0.1,1]");
+  equal(textOf(Object.assign(read("[0.10000000000000001]"), { data: [0.1, 1] })), "[0.10000000000000001,1]");
 });
 
 test("keys with escapes are told apart", () => {
@@ -65,6 +67,12 @@ test("numbers are found in random texts", (t) => {
   const text = () => some(() => '\\"1-e,\n\0\u2028'[random(9)]).join(""), number = () => (random(99) - 49) * 10 ** (random(60) - 30);
   const value = () => [text, number, () => true, () => some(value), () => Object.fromEntries(some(() => [text(), value()]))][random(5)]();
   for (const sample of Array.from({ length: 3000 }, value)) equal(parseNumbers(JSON.stringify(sample, null, random(2)), Number), sample);
+});
+
+test("a list names the entity that cannot be read", async (t) => {
+  const entities = [{ id: "a", state: {} }, { id: "b", state: { "@type": Text.name, value: "/w==" } }];
+  t.mock.method(globalThis, "fetch", async () => new Response(JSON.stringify({ entities })));
+  await rejects(new Client({ nodes: ["http://127.0.0.1:1"] }).list(app.kind("box", Text)).next(), /box\/b cannot be read/);
 });
 
 test("refusals name the way out", () => {

@@ -72,7 +72,7 @@ test("a constant default leaves the text unchanged", () => {
   const type = holder(z.array(z.object(constants))), value = read(type, "[{ }, {}]");
   equal(textOf(type, value), "[{ }, {}]");
   value.data.pop();
-  equal(textOf(type, value), '[{"on":true,"limit":5000,"tags":["a"]}]');
+  equal(textOf(type, value), "[{}]");
 
   let draws = 0;
   const mixed = holder(z.object({ ...constants, group: z.string().default(() => (++draws % 8 ? "a" : "b")), day: z.string().default(() => "2026-01-05") }));
@@ -87,8 +87,8 @@ test("a renamed key is known", () => {
     value.data[0].name = "c";
     return textOf(type, value);
   };
-  equal(changed('[{"title":"a"},{"title":"b"}]'), '[{"name":"c","way":"card"},{"name":"b","way":"card"}]');
-  for (const value of ["a", "card"]) throws(() => changed(`[{"title":"a","newer":"${value}"}]`), /data\.0\.newer/);
+  equal(changed('[{"title":"a"},{"title":"b"}]'), '[{"name":"c"},{"name":"b"}]');
+  for (const value of ["a", "card"]) equal(changed(`[{"title":"a","newer":"${value}"}]`), `[{"name":"c","newer":"${value}"}]`);
 });
 
 test("values do not share a default", () => {
@@ -115,13 +115,13 @@ test("unknown keys are kept unless they are removed", () => {
   match(rebuild(() => data).error, /Holder\.data\.0\.fax/);
 });
 
-test("a state with unknown keys can be read, but not changed", () => {
+test("a state with unknown keys can be read and changed", () => {
   const app = newApp(), type = holder(z.array(z.object({ city: z.string().optional() })));
   app.kind("box", type).command(Text, type, (_, s, cmd) => ((s.data[0].city = cmd.data), { data: s.data.slice(-1) }), { returnsView: true });
   const state = marshal(Text, { data: '[{"city":"Bonn","fax":1},{}]' });
   const run = (data) => app.runTask({ kind: "box", id: "a", state, steps: [{ handler: "command", message: { type: Text.name, data: marshal(Text, { data }) } }] })[0];
   deepEqual(run("Bonn"), { reply: marshal(Text, { data: "[{}]" }), state: undefined });
-  match(run("Ulm").error, /Holder\.data\.0\.fax/);
+  equal(unmarshal(Text, run("Ulm").state).data, '[{"city":"Ulm","fax":1},{}]');
 });
 
 test("an unreadable timer or undo fails, so that the node parks it", () => {

@@ -170,11 +170,11 @@ class JsonFields(unittest.TestCase):
         cls = holder(list[Person])
         message = writ.unmarshal(cls, wire('[{"title":"a"},{"title":"b"}]'))
         message.data[0].name = "c"
-        self.assertEqual(text_of(message), '[{"name":"c","way":"card"},{"name":"b","way":"card"}]')
+        self.assertEqual(text_of(message), '[{"name":"c"},{"name":"b"}]')
         for value in "a", "card":  # an unknown key whose value is that of a new key
             message = writ.unmarshal(cls, wire(f'[{{"title":"a","newer":"{value}"}}]'))
             message.data[0].name = "c"
-            self.assertRaisesRegex(ValueError, r"data\.0\.newer", text_of, message)
+            self.assertEqual(text_of(message), f'[{{"name":"c","newer":"{value}"}}]')
 
     def test_input_is_decoded_once(self) -> None:
         for hint, text, value in [
@@ -195,6 +195,8 @@ class JsonFields(unittest.TestCase):
             self.assertEqual(text_of(message.model_copy(deep=True)), stored)
             message.data[0].city = "Ulm"
             if mark is writ.AsJson:
+                self.assertEqual(text_of(message), '[{"city":"Ulm","fax":1}]')
+                message.data[0] = Profile(city="Kiel")
                 self.assertRaisesRegex(ValueError, r"data\.0\.fax.*'\*\.fax'", text_of, message)
             else:
                 self.assertEqual(text_of(message), '[{"city":"Ulm"}]')
@@ -202,7 +204,7 @@ class JsonFields(unittest.TestCase):
             self.assertEqual(text_of(message), "")
         self.assertEqual(text_of(validated(holder(list[Profile]), wire(stored), True)), '[{"city":"Bonn"}]')
 
-    def test_a_state_with_unknown_keys_can_be_read_but_not_changed(self) -> None:
+    def test_a_state_with_unknown_keys_can_be_read_and_changed(self) -> None:
         cls, app = holder(list[Profile]), writ.App("a.v1")
 
         @app.kind("box", cls).command_with(returns_view=True)
@@ -216,7 +218,7 @@ class JsonFields(unittest.TestCase):
             return app._run_task(dict(tenant="t", kind="box", id="a", time=0, state=state, steps=steps))[0]
 
         self.assertEqual(run("Bonn"), {"reply": wire("[{}]")})
-        self.assertIn("Holder.data.0.fax", run("Ulm")["error"])
+        self.assertEqual(run("Ulm")["state"], wire('[{"city":"Ulm","fax":1},{}]'))
 
     def test_a_rebuilt_entry_loses_no_keys(self) -> None:
         cls, stored = holder(Profile), wire('{"fax":1}')

@@ -35,6 +35,9 @@ func Outcome(r *workerproto.Result, reply []byte) (result connectors.Result) {
 	case r.Error != nil:
 		result = connectors.Unknown.Because("the function failed: %s", *r.Error)
 		result.LaneOnly = true
+	case r.NotYet != nil && r.NotYet.Reason == remote.UnreadableRequest && r.NotYet.Unreachable:
+		result = connectors.Trouble.Because("the function cannot read %s", r.NotYet.Message)
+		result.LaneOnly = true
 	case r.NotYet != nil && r.NotYet.Unreachable:
 		result = connectors.Trouble.Because("the function has no connection to %s", r.NotYet.Message)
 		result.LaneOnly = true

@@ -1,10 +1,12 @@
 package funccall
 
 import (
+	"strings"
 	"testing"
 
 	"writ/connectors"
 	"writ/internal/base/workerproto"
+	"writ/internal/kinds/remote"
 )
 
 func TestReplyThatAWorkerHasCut(t *testing.T) {
@@ -23,5 +25,13 @@ func TestReplyThatAWorkerHasCut(t *testing.T) {
 		if got.Outcome != connectors.Taken || got.Answer.Cut != c.cut || got.Answer.Size != c.size {
 			t.Errorf("%s: the outcome is %v, cut is %v, and the size is %d", c.name, got.Outcome, got.Answer.Cut, got.Answer.Size)
 		}
+	}
+}
+
+func TestUnreadableRequestFailsWithoutEffect(t *testing.T) {
+	unread := &workerproto.NotYet{Reason: remote.UnreadableRequest, Message: "its request Ship: zip", Unreachable: true}
+	got := Outcome(&workerproto.Result{NotYet: unread}, nil)
+	if got.Outcome != connectors.Trouble || got.NotYet || !strings.Contains(got.Reason, "cannot read its request Ship") {
+		t.Errorf("the result is %+v", got)
 	}
 }

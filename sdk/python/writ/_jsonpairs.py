@@ -1,0 +1,142 @@
+"""Recognizes the changed copies of objects and of a list's elements by their content."""
+
+from collections import Counter, defaultdict, deque
+from collections.abc import Container, Iterator, Mapping, Sequence
+
+from ._jsontext import Number, Path, render
+
+Tags = Container[tuple[str, str]]
+"""The keys that tell a union's variants apart, each with one of its values."""
+
+_IDS = ("id", "_id", "uuid")
+_TYPES = ("type", "kind")
+
+
+def is_other_variant(old: object, new: object, tags: Tags) -> bool:
+    if not (isinstance(old, dict) and isinstance(new, dict)):
+        return type(old) is not type(new)
+    changed = ((key, render(item)) for key, item in old.items() if isinstance(item, str) and new.get(key, item) != item)
+    return any((key, item) in tags and (key, render(new[key])) in tags for key, item in changed)
+
+
+def is_related(old: object, new: object, tags: Tags, common: Container[tuple[Path, object]] = ()) -> bool:
+    """Reports whether a tree looks like a changed copy of another. The common values are no sign of that."""
+    if old == new or isinstance(old, list) and isinstance(new, list):
+        return True
+    if not (isinstance(old, dict) and isinstance(new, dict) and old) or is_other_variant(old, new, tags):
+        return False
+    for key in _IDS:
+        if old.get(key) and new.get(key):
+            return bool(old[key] == new[key])
+    same = adjusted = replaced = 0
+    for key, item in old.items():
+        if key not in new:
+            replaced += 1
+        elif item == new[key]:
+            is_tag = key in _TYPES or isinstance(item, str) and (key, render(item)) in tags
+            is_common = not isinstance(item, (dict, list)) and ((key,), item) in common
+            same += bool(item) and item is not True and not is_tag and not is_common
+        elif isinstance(item, dict) and is_related(item, new[key], tags):
+            same += 1
+        elif item is None or isinstance(item, (Number, bool, list)) and isinstance(new[key], type(item)):
+            adjusted += 1
+        else:
+            replaced += 1
+    return same >= max(replaced, 1) or replaced == 0 and adjusted <= 1
+
+
+def likeness(a: object, b: object) -> int:
+    """Counts the strings and numbers that two trees have in the same places."""
+    return len(set(_leaves(a)) & set(_leaves(b)))
+
+
+class Pairing:
+    """Finds the old element from which each element of a changed list comes."""
+
+    def __init__(self, olds: Sequence[object], news: Sequence[object], known: Mapping[int, int], tags: Tags) -> None:
+        self._olds, self._news, self._tags = olds, news, tags
+        self.pairs = dict(known)
+        """The index of the old element by that of the new one. It is -1 for one from outside the list."""
+        if len(olds) == len(news):
+            taken = set(self.pairs.values())
+            self.pairs |= {i: i for i in self._new_left() if i not in taken and olds[i] == news[i]}
+        self._pair_by([render(old) for old in olds], [render(new) for new in news])
+        self._pair_by(list(map(_id, olds)), list(map(_id, news)))
+        self._old_gaps, self._new_gaps = self._gaps()
+        self._owners: defaultdict[tuple[Path, object], list[int]] = defaultdict(list)
+        if self._old_gaps and self._new_gaps:
+            self._pair_similar()
+
+    def _old_left(self) -> list[int]:
+        return sorted(set(range(len(self._olds))) - set(self.pairs.values()))
+
+    def _new_left(self) -> list[int]:
+        return [index for index in range(len(self._news)) if index not in self.pairs]
+
+    def _pair_by(self, old_keys: Sequence[str], new_keys: Sequence[str]) -> None:
+        waiting: defaultdict[str, deque[int]] = defaultdict(deque)
+        for index in self._old_left():
+            waiting[old_keys[index]].append(index)
+        for index in self._new_left():
+            if new_keys[index] and waiting[new_keys[index]]:
+                self.pairs[index] = waiting[new_keys[index]].popleft()
+
+    def _gaps(self) -> tuple[dict[int, list[int]], dict[int, list[int]]]:
+        """Groups the unpaired elements of both lists by the paired old element that precedes them."""
+        old_gaps, new_gaps, taken, anchor = defaultdict(list), defaultdict(list), set(self.pairs.values()), -1
+        for index in range(len(self._olds)):
+            if index in taken:
+                anchor = index
+            else:
+                old_gaps[anchor].append(index)
+        anchor = -1
+        for index in range(len(self._news)):
+            if index not in self.pairs:
+                new_gaps[anchor].append(index)
+            elif self.pairs[index] >= 0:
+                anchor = self.pairs[index]
+        return dict(old_gaps), dict(new_gaps)
+
+    def _pair_similar(self) -> None:
+        """Pairs elements of the same gap by the values that only one old element has, or else by their position."""
+        for index, old in enumerate(self._olds):
+            for leaf in _leaves(old):
+                self._owners[leaf].append(index)
+        for anchor, news in self._new_gaps.items():
+            olds = self._old_gaps.get(anchor, [])
+            free = set(olds)
+            for position, index in enumerate(news):
+                owners = (self._owners.get(leaf, []) for leaf in _leaves(self._news[index]))
+                votes = Counter(found[0] for found in owners if len(found) == 1 and found[0] in olds)
+                best = [old for old, count in votes.items() if count == max(votes.values())]
+                if len(olds) == len(news) and (not best or olds[position] in best):
+                    best = [olds[position]]
+                if (
+                    len(best) == 1
+                    and best[0] in free
+                    and is_related(self._olds[best[0]], self._news[index], self._tags)
+                ):
+                    self.pairs[index] = best[0]
+                    free.remove(best[0])
+
+    def replaced(self) -> Iterator[int]:
+        """Yields the unpaired old elements that a new one may stand for. The others were removed."""
+        news, common = self._new_left(), {leaf for leaf, found in self._owners.items() if len(found) > 1}
+        taken = set(self.pairs.values())
+        for anchor, olds in self._old_gaps.items():
+            is_filled = any(index not in self.pairs for index in self._new_gaps.get(anchor, ()))
+            for old in (index for index in olds if index not in taken):
+                if is_filled or any(is_related(self._olds[old], self._news[new], self._tags, common) for new in news):
+                    yield old
+
+
+def _id(tree: object) -> str:
+    return next((key + render(tree[key]) for key in _IDS if isinstance(tree, dict) and tree.get(key)), "")
+
+
+def _leaves(tree: object, path: Path = ()) -> Iterator[tuple[Path, object]]:
+    if isinstance(tree, (dict, list)):
+        for key in tree if isinstance(tree, dict) else range(len(tree)):
+            yield from _leaves(tree[key], (*path, key))
+    elif isinstance(tree, (str, Number)):
+        yield path, tree

@@ -1,0 +1,115 @@
+"""Encodes a state or table entry, in which the messages that a handler has rebuilt inherit the stored JSON texts."""
+
+import functools
+from collections.abc import Callable, Iterator
+from typing import cast
+
+from ._codec import encode_key, marshal, marshal_for, own_original, records
+from ._jsonfield import JsonField, Original, Readings, Replaced, step
+from ._jsonpairs import Pairing
+from ._jsontext import Number, parse
+from ._schema import Field, fields
+
+
+def marshal_over(message: object, stored: Callable[[], bytes]) -> bytes:
+    """Is like marshal for a message that replaces another. It asks for that only if the handler may have read it."""
+    if not (step.readings and step.readings.fields):
+        return marshal(message)
+    if not step.readings.fields.isdisjoint(_json_fields(cast(type, message.__class__))):
+        step.replaced = dict(_Matcher(step.readings, message).match(message, stored(), True))
+    try:
+        return marshal_for("state", message)
+    finally:
+        step.replaced = {}
+
+
+@functools.cache
+def _json_fields(root: type) -> set[JsonField]:
+    classes = [root]
+    for cls in classes:
+        classes += {f.type.cls for f in fields(cls).values() if f.type.name == "message"} - set(classes)
+    return {field.json for cls in classes for field in fields(cls).values() if field.json}
+
+
+class _Matcher:
+    """Finds the stored message whose place each new one has."""
+
+    def __init__(self, readings: Readings, root: object) -> None:
+        self._readings = readings
+        self._held = {id(original) for original in _originals(root)}
+        self._any_dropped = any(id(o) not in self._held for found in readings.by_text.values() for o in found)
+
+    def match(self, message: object, old: bytes, certain: bool) -> Iterator[tuple[tuple[int, str], Replaced]]:
+        """Yields the text that each JSON field replaces. Within lists and maps, that is not certain."""
+        before = _by_number(old)
+        for field in fields(message.__class__).values():
+            if not (raws := [raw for raw in before.get(field.number, ()) if isinstance(raw, bytes)]):
+                continue
+            if field.json:
+                original, own = self._original(field.json, raws[-1]), own_original(message, field)
+                if original and not (own and (own.text == original.text or not certain)):
+                    yield (id(message), field.name), Replaced(original, certain and id(original) not in self._held)
+            elif field.type.name == "message":
+                for inner, raw in self._pairs(field, getattr(message, field.name), raws):
+                    if inner.__class__ is field.type.cls:
+                        yield from self.match(inner, raw, certain and field.shape not in ("repeated", "map"))
+
+    def _original(self, json: JsonField, raw: bytes) -> Original | None:
+        found = self._readings.by_text.get((json, raw.decode()))
+        return found[-1] if found else None
+
+    def _pairs(self, field: Field, value: object, raws: list[bytes]) -> Iterator[tuple[object, bytes]]:
+        """Yields the messages in a field, each with the stored one whose place it has."""
+        if field.shape not in ("repeated", "map"):
+            yield value, raws[-1]
+        elif field.key and isinstance(value, dict):
+            entries = {entry.get(1, [0])[-1]: entry.get(2, [b""])[-1] for entry in map(_by_number, raws)}
+            for key, item in value.items():
+                if isinstance(raw := entries.get(_by_number(encode_key(field.key, key))[1][0]), bytes):
+                    yield item, raw
+        elif self._any_dropped and isinstance(value, list) and all(v.__class__ is field.type.cls for v in value):
+            news = [self._tree(field.type.cls, marshal_for("draft", item)) for item in value]
+            olds = [self._tree(field.type.cls, raw) for raw in raws]
+            yield from ((value[new], raws[old]) for new, old in Pairing(olds, news, {}, ()).pairs.items())
+
+    def _tree(self, cls: type, data: bytes) -> dict[str, object]:
+        """Returns a message in the form of a JSON tree, with its JSON fields as their models write them."""
+        tree: dict[str, object] = {}
+        raws = _by_number(data)
+        for number, field in fields(cls).items():
+            items = [self._leaf(field, raw) for raw in raws.get(number, ())]
+            if field.shape in ("repeated", "map"):
+                tree[field.name] = items
+            elif items or field.name not in tree:
+                tree[field.name] = items[-1] if items else None
+        return tree
+
+    def _leaf(self, field: Field, raw: int | bytes) -> object:
+        if isinstance(raw, int):
+            return bool(raw) if field.type.name == "bool" else Number(str(raw))
+        if field.json:
+            original = self._original(field.json, raw)
+            return parse(original.rewritten if original else raw.decode() or "null")
+        if field.type.name == "message" and not field.key:
+            return self._tree(field.type.cls, raw)
+        return raw.decode("latin-1")
+
+
+def _by_number(data: bytes) -> dict[int, list[int | bytes]]:
+    found: dict[int, list[int | bytes]] = {}
+    for number, _, raw, _, _ in records(data):
+        found.setdefault(number, []).append(raw)
+    return found
+
+
+def _originals(message: object) -> Iterator[Original]:
+    """Yields the stored texts that a message and those within it still have."""
+    for field in fields(message.__class__).values():
+        if field.json and (original := own_original(message, field)):
+            yield original
+        elif field.type.name == "message":
+            value = getattr(message, field.name)
+            items = value.values() if isinstance(value, dict) else value if isinstance(value, list) else [value]
+            for item in cast(list[object], items):
+                if item.__class__ is field.type.cls:
+                    yield from _originals(item)

@@ -1,0 +1,116 @@
+/** Encodes a state or table entry, in which the messages that a handler has rebuilt inherit the stored JSON texts. */
+import { byNumber, encodeKey, marshal, marshalFor, ownOriginal } from "./codec.js";
+import { type JsonField, type Original, type Readings, type Replaced, step } from "./jsonfield.js";
+import { Pairing } from "./jsonpairs.js";
+import { treeOf } from "./jsontext.js";
+import { type Field, type Given, type Message, jsonOf } from "./schema.js";
+import { fieldOf, isMap } from "./values.js";
+
+type Raw = bigint | Uint8Array;
+
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+const isObject = (value: unknown): value is object => typeof value === "object" && value !== null;
+const isDelimited = (raw: Raw | undefined): raw is Uint8Array => typeof raw === "object";
+const last = <T>(list: readonly T[] | undefined) => list?.[list.length - 1];
+
+/** Is like marshal for a message that replaces another. It asks for that only if the handler may have read it. */
+export function marshalOver<T extends object>(type: Message<T>, message: Given<T>, stored: () => Uint8Array): Uint8Array {
+  const { readings } = step;
+  if (!readings?.byText.size) return marshal(type, message);
+  try {
+    if (isObject(message) && hasRead(readings, type)) step.replaced = new Matcher(readings, type, message).match(type, message, stored(), true);
+    return marshalFor("state", type, message);
+  } finally {
+    step.replaced = undefined;
+  }
+}
+
+function hasRead(readings: Readings, root: Message<object>): boolean {
+  const types = new Set([root]);
+  for (const { fields } of types) {
+    for (const [, { type }] of fields.values()) {
+      if (readings.byText.has(jsonOf(type) as JsonField)) return true;
+      if (type.name === "message") types.add(type.of());
+    }
+  }
+  return false;
+}
+
+/** Returns the value of a field, or that of a union's variant. */
+function valueIn(message: object, name: string, { traits }: Field<unknown>): unknown {
+  const value = fieldOf(message, name), union = value as { case?: string; value?: unknown } | undefined;
+  return !traits.variant ? value : union?.case === traits.variant ? union.value : undefined;
+}
+
+/** Yields the stored texts that a message and those within it still have. */
+function* originals(type: Message<object>, message: object): Generator<Original> {
+  for (const [name, field] of type.fields.values()) {
+    const json = jsonOf(field.type), own = json && ownOriginal(message, json);
+    if (own) yield own;
+    if (field.type.name !== "message") continue;
+    const value = valueIn(message, name, field), items: unknown[] = isMap(value) ? [...value.values()] : Array.isArray(value) ? value : [value];
+    for (const item of items.filter(isObject)) yield* originals(field.type.of(), item);
+  }
+}
+
+/** Finds the stored message whose place each new one has. */
+class Matcher {
+  private readonly found = new Map<object, Map<JsonField, Replaced>>();
+  private readonly held: ReadonlySet<Original>;
+  private readonly anyDropped: boolean;
+
+  constructor(private readonly readings: Readings, type: Message<object>, root: object) {
+    this.held = new Set(originals(type, root));
+    this.anyDropped = [...readings.byText.values()].some((texts) => [...texts.values()].flat().some((original) => !this.held.has(original)));
+  }
+
+  /** Returns the text that each JSON field replaces. Within arrays and maps, that is not certain. */
+  match(type: Message<object>, message: object, old: Uint8Array, certain: boolean): ReadonlyMap<object, ReadonlyMap<JsonField, Replaced>> {
+    const before = byNumber(old);
+    for (const [name, field] of type.fields.values()) {
+      const raws = before.get(field.number)?.filter(isDelimited) ?? [], raw = last(raws), json = jsonOf(field.type);
+      if (raw && json) {
+        const original = this.original(json, raw), own = ownOriginal(message, json);
+        if (!original || (own && (own.text === original.text || !certain))) continue;
+        this.found.set(message, new Map(this.found.get(message)).set(json, { original, guarded: certain && !this.held.has(original) }));
+      } else if (raw && field.type.name === "message") {
+        const inner = field.type.of(), isSingle = !field.key && field.shape !== "repeated", value = valueIn(message, name, field);
+        for (const [item, data] of isSingle ? [[value, raw] as const] : this.pairs(inner, field, value, raws)) {
+          if (isObject(item) && isDelimited(data)) this.match(inner, item, data, certain && isSingle);
+        }
+      }
+    }
+    return this.found;
+  }
+
+  private original(json: JsonField, raw: Uint8Array): Original | undefined {
+    return last(this.readings.byText.get(json)?.get(decoder.decode(raw)));
+  }
+
+  /** Returns the messages in an array or map, each with the stored one whose place it has. */
+  private pairs(type: Message<object>, { key }: Field<unknown>, value: unknown, raws: Uint8Array[]): [unknown, Raw | undefined][] {
+    if (key && isMap(value)) {
+      const keyOf = (entry: Uint8Array) => String(last(byNumber(entry).get(1))), entries = new Map(raws.map((entry) => [keyOf(entry), last(byNumber(entry).get(2))]));
+      return Array.from(value, ([name, item]) => [item, entries.get(keyOf(encodeKey(key, name)))]);
+    }
+    if (!this.anyDropped || !Array.isArray(value) || !value.every(isObject)) return [];
+    const olds = raws.map((raw) => this.tree(type, raw)), news = value.map((item) => this.tree(type, marshalFor("draft", type, item)));
+    return Array.from(new Pairing(olds, news, [], () => false).pairs, ([index, old]) => [value[index], raws[old]]);
+  }
+
+  /** Returns a message in the form of a JSON tree, with its JSON fields as their schemas return them. */
+  private tree(type: Message<object>, data: Uint8Array): object {
+    const raws = byNumber(data);
+    return Object.fromEntries(Array.from(type.fields.values(), ([name, field]) => {
+      const items = raws.get(field.number)?.map((raw) => this.leaf(field, raw)) ?? [];
+      return [field.traits.variant ?? name, field.key || field.shape === "repeated" ? items : last(items) ?? null];
+    }));
+  }
+
+  private leaf({ type, key }: Field<unknown>, raw: Raw): unknown {
+    if (!isDelimited(raw)) return type.name === "bool" ? Boolean(raw) : raw;
+    const json = jsonOf(type);
+    if (json) return treeOf(this.original(json, raw)?.rewritten ?? (decoder.decode(raw) || "null"));
+    return type.name === "message" && !key ? this.tree(type.of(), raw) : raw.join();
+  }
+}
