@@ -71,7 +71,7 @@ const TIME = /20\d\d|\d:\d\d|\d{9}/;
 const REPEATS = 20;
 /** A small text is read more often, within these limits, because one of the choices may be rare. */
 const MAX_REPEATS = 500, MAX_REPEATED_BYTES = 100_000;
-const MAX_NAMES = 1000;
+const MAX_NAMES = 1000, MAX_CONSTANT_LENGTH = 1000;
 /** Each key that may have been renamed, or may be a tag, costs another validation. */
 const MAX_PROBES = 64;
 const PROBE = "another value";
@@ -79,8 +79,8 @@ const PROBE = "another value";
 export class JsonField {
   private hasDefault = true; // until the schema has shown that it has none
   private readonly validate: (value: unknown) => Verdict;
-  /** Whether the default of a key is a constant, by the key's name. */
-  private readonly isConstant = new Map<unknown, boolean>();
+  /** The text of a key's constant default by the key's name, or null if its default is generated. */
+  private readonly constants = new Map<unknown, string | null>();
   /** The fields for which a client has been warned. */
   private readonly warned = new Set<string>();
 
@@ -147,10 +147,11 @@ export class JsonField {
     return added.filter((key) => {
       if (key.text === "[]" || key.text === "{}") return false;
       if (TIME.test(key.text)) return !moved.has(key.text);
-      const name = key.path[key.path.length - 1], known = this.isConstant.get(name), hasRoom = known !== undefined || this.isConstant.size < MAX_NAMES;
-      let isConstant = known ?? true;
+      const name = key.path[key.path.length - 1], known = this.constants.get(name), hasRoom = known !== undefined || this.constants.size < MAX_NAMES;
+      if (known === key.text) return false;
+      let isConstant = known !== null;
       for (let n = known ? 1 : hasRoom ? most : REPEATS; n > 0 && isConstant; n--) isConstant = repeats(key, n);
-      if (hasRoom) this.isConstant.set(name, isConstant);
+      if (hasRoom) this.constants.set(name, isConstant ? key.text.slice(0, MAX_CONSTANT_LENGTH) : null);
       return !isConstant;
     });
   }
@@ -237,8 +238,10 @@ export class JsonField {
     if (merged === undefined) return undefined; // the value contains itself
     const path = merger.lostKey();
     if (path && !isEqual(value, []) && guarded.some(({ lostKey }) => lostKey)) throw loss(path);
+    const least = textWithinLimits(merged, rounded);
+    if (least === undefined || this.readsAs(least, value)) return least;
+    // New objects get their defaults. A removed key may have implied others, or have a generated default.
     const whole = purpose === "input" ? undefined : orUndefined(() => this.complete(value, stringify(value)).read);
-    // A removed key may have implied others, or have a generated default.
     for (const given of [value, undefined]) {
       const text = textWithinLimits(completed(merged, whole ?? value, given), rounded);
       if (text !== undefined && (whole === undefined ? orUndefined(() => !change(value, this.load(text))) : this.readsAs(text, whole))) return text;

@@ -108,16 +108,16 @@ export class Merger {
 
   private object({ stored, read, parts }: Part, value: Members): Members {
     const merged = new Map<string | number, unknown>(), has = (object: unknown, key: string | number) => partOf(object, key) !== undefined;
-    for (const [key, item] of entriesOf(value)) {
+    const entries = entriesOf(value), readKeys = Object.keys(read as Members);
+    const isInOrder = readKeys.filter((key) => has(value, key)).every((key, i) => entries[i]?.[0] === key);
+    for (const key of isInOrder ? Object.keys(stored as Members) : []) merged.set(key, undefined);
+    for (const [key, item] of entries) {
       const isImplied = !has(stored, key) && has(read, key) && isEqual(partOf(read, key), item); // a default
       if (!isImplied) merged.set(key, this.merge(parts?.get(key), item));
     }
     for (const [key, item] of entriesOf(stored)) if (!has(read, key) && !has(value, key)) merged.set(key, item);
-    for (const [key] of entriesOf(read)) if (!has(value, key)) merged.set(key, undefined);
-    const keysOf = (object: unknown) => entriesOf(object).map(([key]) => key), keys = keysOf(value);
-    const isInOrder = keysOf(read).filter((key) => has(value, key)).every((key, i) => keys[i] === key);
-    const first = isInOrder ? keysOf(stored).filter((key) => merged.has(key)) : [];
-    return Object.fromEntries([...first, ...merged.keys()].map((key) => [key, merged.get(key)]));
+    for (const key of readKeys) if (has(read, key) && !has(value, key)) merged.set(key, undefined);
+    return Object.fromEntries(merged);
   }
 
   private array({ read, parts = new Map(), skipped = [] }: Part, value: unknown[]): unknown[] {

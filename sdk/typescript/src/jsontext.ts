@@ -32,6 +32,8 @@ export class Digits {
 
 /** Finds a number with many digits or an exponent. */
 const LONG_NUMBER = /(?:^|[:,[])\s*-?(?:[\d.]{16}|[\d.]+[eE])/;
+/** Finds a number that JavaScript may spell differently. */
+const SPELLED_NUMBER = /(?:^|[:,[])\s*(?:-0|-?\d+[.eE]|-?\d{16})/;
 /** Finds an integer with many digits in an object or array. */
 export const LONG_INTEGER = /[:,[]\s*-?\d{16,}\s*[,\]}]/;
 /** Finds a key with an escape. The JSON.parse of Node.js 26.10 can mistake it for a key of an earlier text. */
@@ -65,8 +67,8 @@ export function parseNumbers(text: string, convert: (digits: string) => unknown)
   });
 }
 
-/** Parses a valid text, and keeps its numbers as they are written. */
-export const treeOf = (text: string) => parseNumbers(text, (digits) => new Digits(digits));
+/** Parses a text, so that its numbers can be written again as they are. */
+export const treeOf = (text: string) => parse(text, (digits) => new Digits(digits), SPELLED_NUMBER);
 
 export const isInteger = (digits: string) => /^-?\d+$/.test(digits);
 
@@ -122,11 +124,12 @@ export const NOT_FINITE = "must be a finite number";
 
 const tagOf = (value: unknown) => Object.prototype.toString.call(value).slice(8, -1);
 const describe = (value: unknown) => (value === undefined ? "undefined" : `a ${tagOf(value)}`);
-const isRecord = (value: unknown): value is Record<string, unknown> => tagOf(value) === "Object" && !(value instanceof Digits);
+const isRecord = (value: unknown): value is Record<string, unknown> => typeof value === "object" && value !== null
+  && (Object.getPrototypeOf(value) === Object.prototype || (tagOf(value) === "Object" && !(value instanceof Digits)));
 const hasToJson = (value: unknown): value is { toJSON(): unknown } => typeof (value as { toJSON?: unknown } | undefined)?.toJSON === "function";
 
 /** Reports whether a value is written as an object with its properties. */
-export const isMembers = (value: unknown): value is Members => typeof value === "object" && isRecord(value) && !hasToJson(value);
+export const isMembers = (value: unknown): value is Members => isRecord(value) && !hasToJson(value);
 
 /** Returns the text of a value, or a description if it has none. */
 export const textOf = (value: unknown) => (value instanceof Digits ? value.text : orUndefined(() => stringify(value)) ?? `${describe(value)} ${typeof value === "number" ? value : ""}`);
@@ -134,6 +137,7 @@ export const textOf = (value: unknown) => (value instanceof Digits ? value.text 
 /** Reports whether two values have the same text, except for the order of keys. */
 export function isEqual(a: unknown, b: unknown): boolean {
   if (a === b) return true;
+  if (typeof a === typeof b && typeof a !== "object") return false;
   if (Array.isArray(a) || Array.isArray(b)) return Array.isArray(a) && Array.isArray(b) && a.length === b.length && a.every((item, i) => isEqual(item, b[i]));
   if (!isMembers(a) || !isMembers(b)) return a !== undefined && b !== undefined && !isMembers(a) && !isMembers(b) && textOf(a) === textOf(b);
   const entries = entriesOf(a);
