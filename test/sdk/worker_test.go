@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -76,16 +77,21 @@ func TestWorkers(t *testing.T) {
 // unitTests runs the tests that are beside a library. Those of TypeScript use the package that is installed in dir.
 func unitTests(t *testing.T, program, extension, dir string) {
 	t.Helper()
-	script := `cd ../../sdk/python; "$0" -B -m unittest`
+	script := `cd ../../sdk/python; "$0" -B -m unittest -v`
 	if extension == ".mjs" {
 		script = `
 			cp -R ../../sdk/testdata "$1/node_modules/writ" "$2"
 			cp -R ../../sdk/typescript/test "$2/writ"
 			cd "$2/writ"
-			"$0" --test test/*.test.mjs`
+			"$0" --test --test-reporter=tap test/*.test.mjs`
 	}
-	if out, err := exec.CommandContext(t.Context(), "bash", "-euc", script, program, dir, t.TempDir()).CombinedOutput(); err != nil {
+	out, err := exec.CommandContext(t.Context(), "bash", "-euc", script, program, dir, t.TempDir()).CombinedOutput()
+	if err != nil {
 		t.Errorf("%v\n%s", err, out)
+	}
+	// Repeat the skips as Go's, which scripts/stages compares with test/allowed-skips.txt.
+	for _, skip := range regexp.MustCompile(`(?m)^.*(\.\.\. skipped|# SKIP) .*$`).FindAllString(string(out), -1) {
+		t.Run("skipped", func(t *testing.T) { t.Skip(skip) })
 	}
 }
 
