@@ -44,7 +44,7 @@ func TestEveryChangeFollowsTheConvention(t *testing.T) {
 	onlyReads := strings.Fields("list show status count check read verify log whoami outcome explain health audit version types watch busiest commands failures nodes shards can-stop")
 	others := []string{
 		"serve", "dev", "test-runtime", "mirror", "backup run", "cluster rollout", "chaos", "bench", // they run a service or a test
-		"new", "export", "backup create", "backup key", "security token", // they create a file or a secret
+		"new", "export", "backup create", "backup key", "security token", "security init", // they create a file or a secret
 		"submit", // it has both flags, but its --json also takes a value
 	}
 	for _, leaf := range wholeGrammar(io.Discard).Model.Leaves(true) {
