@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 
 	"writ/internal/tools/exitcode"
 	"writ/internal/tools/scaffold"
@@ -12,7 +13,7 @@ import (
 // newCommand creates a starter project, or updates a project's copy of the library.
 type newCommand struct {
 	Name   string `arg:"" optional:"" type:"path" help:"Directory for the project, new or empty. Its last element is the project's name. With --update, the default is the current directory."`
-	Update bool   `help:"Replace an existing project's copy of Writ's library with this version, and move the old copy into .writ-backup. A Go project gets it from the clone or git URL that --writ names."`
+	Update bool   `help:"Replace an existing project's copy of Writ's library and manual with this version, and move the old library into .writ-backup. A Go project gets it from the clone or git URL that --writ names."`
 	Lang   string `default:"go" enum:"go,python,typescript" help:"Language of the project: go, python or typescript."`
 	Module string `type:"word" placeholder:"PATH" help:"Path of the Go module. Default: example.com/NAME."`
 	Writ   string `type:"word" placeholder:"SOURCE" help:"Where the project imports Writ from: the directory of a clone, [https://]HOST/PATH@VERSION, or a file://, ssh:// or git@ URL with an optional @VERSION, from which the project gets a copy. Default: the release that this binary was installed from, or a copy of the clone that contains it or the current directory."`
@@ -90,9 +91,16 @@ func (c *newCommand) update(ctx context.Context, std streams) error {
 	if c.JSON {
 		return printJSON(std.out, update)
 	}
+	rest := "Nothing was changed."
+	if len(update.Written) > 0 {
+		rest = "Wrote " + strings.Join(update.Written, " and ") + "."
+	}
 	if update.Backup == "" {
-		_, err = fmt.Fprintf(std.out, "%q already has version %s of the library. Nothing was changed.\n", update.Dir, update.To)
+		_, err = fmt.Fprintf(std.out, "%q already has version %s of the library. %s\n", update.Dir, update.To, rest)
 		return err
+	}
+	if len(update.Written) > 0 {
+		fmt.Fprintln(std.out, rest)
 	}
 	test := map[string]string{"go": "go mod tidy && go test ./...", "python": "python3 -m unittest", "typescript": "npm test"}[update.Language]
 	_, err = fmt.Fprintf(std.out, `%q now has version %s of the library. The old copy, with any changes of yours, is in %q.

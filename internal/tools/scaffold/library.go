@@ -17,14 +17,15 @@ type library struct {
 	embedded    string // its directory in sdk.Sources, or "" for Go
 	marker      string // a file that the copy has in every release
 	versionFile string
+	test        string // the command that runs a project's tests
 }
 
 // libraries returns the libraries by language.
 func libraries() map[string]library {
 	return map[string]library{
-		"go":         {dir: copyDir, marker: "go.mod", versionFile: "cmd/node/node/config.go"},
-		"python":     {dir: "writ", embedded: "python/writ", marker: "_worker.py", versionFile: "_version.py"},
-		"typescript": {dir: "src/writ", embedded: "typescript/src", marker: "worker.ts", versionFile: "version.ts"},
+		"go":         {dir: copyDir, marker: "go.mod", versionFile: "cmd/node/node/config.go", test: "go test ./..."},
+		"python":     {dir: "writ", embedded: "python/writ", marker: "_worker.py", versionFile: "_version.py", test: "python3 -m unittest"},
+		"typescript": {dir: "src/writ", embedded: "typescript/src", marker: "worker.ts", versionFile: "version.ts", test: "npm test"},
 	}
 }
 
@@ -73,6 +74,9 @@ func goLibrary(source fs.FS) (tree, error) {
 func isBuildInput(name string) bool {
 	if strings.HasPrefix("/"+name, ownPackage+"/_") { // the templates are embedded whole
 		return true
+	}
+	if name == "cmd/node/manual.go" { // the project has the manual in manualDir instead
+		return false
 	}
 	switch path.Ext(name) {
 	case ".md", ".test", ".prof":

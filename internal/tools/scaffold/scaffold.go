@@ -33,8 +33,9 @@ type Project struct {
 	// Tidy says that "go mod tidy" must fetch Writ before the project builds.
 	Tidy bool `json:"needs_tidy"`
 
-	texts tree
-	writ  tree // the content of copyDir, or nil
+	texts  tree
+	writ   tree // the content of copyDir, or nil
+	manual tree
 }
 
 // Plan validates the arguments and prepares a project without writing anything. The project is named after
@@ -60,7 +61,10 @@ func Plan(ctx context.Context, dir, module, writ string) (*Project, error) {
 			return nil, err
 		}
 	}
-	p.texts = tree{"go.mod": from.goMod(p.Module), "go.sum": from.sums}
+	if p.manual, err = manualOf(from.files); err != nil {
+		return nil, err
+	}
+	p.texts = tree{"go.mod": from.goMod(p.Module), "go.sum": from.sums, agentsFile: agentsText("go")}
 	const protoImport = `"writ/schema/` // it does not depend on the module's path
 	fill := strings.NewReplacer("example.com/PROJECT", p.Module, "PROJECT", name, protoImport, protoImport, `"`+ownModule()+"/", `"`+from.module+"/")
 	err = p.texts.add(template, "_project", "", fill)
@@ -90,7 +94,8 @@ func newProject(dir string) (*Project, string, error) {
 
 // Write writes the files.
 func (p *Project) Write() error {
-	if err := errors.Join(p.texts.write(p.Dir), p.writ.write(filepath.Join(p.Dir, copyDir))); err != nil {
+	err := errors.Join(p.texts.write(p.Dir), p.writ.write(filepath.Join(p.Dir, copyDir)), p.manual.write(filepath.Join(p.Dir, manualDir)))
+	if err != nil {
 		return fmt.Errorf("%w; the project is not complete: empty its directory before you try again", err)
 	}
 	return nil

@@ -17,7 +17,7 @@ import (
 // backupDir holds a project's former copies of the library. Compilers and test runners skip a hidden directory.
 const backupDir = ".writ-backup"
 
-// Update is a validated replacement of a project's copy of the library.
+// Update is a validated replacement of a project's copy of the library, and of its manual.
 type Update struct {
 	// Dir is the directory of the copy.
 	Dir      string `json:"dir"`
@@ -27,9 +27,11 @@ type Update struct {
 	To   string `json:"to"`
 	// Backup is where [Update.Apply] has moved the old copy. It stays empty if that was up to date.
 	Backup string `json:"backup,omitempty"`
+	// Written lists what else [Update.Apply] has written: the manual, and AGENTS.md if that was missing.
+	Written []string `json:"written,omitempty"`
 
-	project   string
-	old, next tree
+	project           string
+	old, next, manual tree
 }
 
 // PlanUpdate prepares the update of the project in dir, without writing anything. For Go, the parameter "writ" is
@@ -54,7 +56,7 @@ func PlanUpdate(ctx context.Context, dir, writ string) (*Update, error) {
 	if err := u.old.add(os.DirFS(u.Dir), ".", "", strings.NewReplacer()); err != nil {
 		return nil, fmt.Errorf("%s: %w", u.Dir, err)
 	}
-	if u.next, err = library.replacement(ctx, u.old, writ); err != nil {
+	if err := u.readReplacement(ctx, library, writ); err != nil {
 		return nil, err
 	}
 	u.From = library.version(u.old)
@@ -84,30 +86,54 @@ func languageOf(dir string) (string, error) {
 	return "", fmt.Errorf("%s has libraries for %s: give each project a directory of its own", dir, strings.Join(found, " and "))
 }
 
-// replacement returns the files that take the place of an old copy.
-func (l library) replacement(ctx context.Context, old tree, writ string) (tree, error) {
+// readReplacement reads the files that take the place of the old copy and the old manual.
+func (u *Update) readReplacement(ctx context.Context, l library, writ string) (err error) {
 	if l.embedded != "" {
 		if writ != "" {
-			return nil, errors.New("--writ is only for Go: this project gets the library that is built into the binary")
+			return errors.New("--writ is only for Go: this project gets the library that is built into the binary")
 		}
-		files := tree{}
-		return files, files.add(sdk.Sources, l.embedded, "", strings.NewReplacer())
+		u.next = tree{}
+		u.manual, err = manualOf(nil)
+		return errors.Join(err, u.next.add(sdk.Sources, l.embedded, "", strings.NewReplacer()))
 	}
 	from, err := findSource(ctx, writ)
 	if err != nil && writ != "" {
-		return nil, err
+		return err
 	}
 	if from.files == nil {
-		return nil, errors.New("say where to copy Writ's source from: give --writ with the directory of a clone, or a git URL")
+		return errors.New("say where to copy Writ's source from: give --writ with the directory of a clone, or a git URL")
 	}
-	if module := moduleLine.FindStringSubmatch(old["go.mod"]); module != nil && module[1] != from.module {
-		return nil, fmt.Errorf("the project imports Writ as %s, but that source is the module %s: give another --writ", module[1], from.module)
+	if module := moduleLine.FindStringSubmatch(u.old["go.mod"]); module != nil && module[1] != from.module {
+		return fmt.Errorf("the project imports Writ as %s, but that source is the module %s: give another --writ", module[1], from.module)
 	}
-	return goLibrary(from.files)
+	if u.manual, err = manualOf(from.files); err != nil {
+		return err
+	}
+	u.next, err = goLibrary(from.files)
+	return err
 }
 
-// Apply replaces the copy. It writes the new one aside first, so that a full disk leaves the project as it was.
+// Apply replaces the copy and the manual.
 func (u *Update) Apply() error {
+	if err := u.replaceLibrary(); err != nil {
+		return err
+	}
+	replaced, err := replaceManual(u.project, u.manual)
+	if err != nil {
+		return fmt.Errorf("the library is up to date, but the manual is not: %w", err)
+	}
+	if replaced {
+		u.Written = append(u.Written, manualDir)
+	}
+	added, err := addAgentsFile(u.project, u.Language)
+	if added {
+		u.Written = append(u.Written, agentsFile)
+	}
+	return err
+}
+
+// replaceLibrary writes the new copy aside first, so that a full disk leaves the project as it was.
+func (u *Update) replaceLibrary() error {
 	if maps.Equal(u.old, u.next) {
 		return nil
 	}

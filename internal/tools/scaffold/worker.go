@@ -23,7 +23,10 @@ func PlanWorker(dir, language string) (*Project, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.texts = tree{}
+	if p.manual, err = manualOf(nil); err != nil {
+		return nil, err
+	}
+	p.texts = tree{agentsFile: agentsText(language)}
 	err = errors.Join(
 		p.texts.add(workerTemplates, "_"+language, "", strings.NewReplacer("PROJECT", name)),
 		p.texts.add(sdk.Sources, library.embedded, library.dir, strings.NewReplacer()))
