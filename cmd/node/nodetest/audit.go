@@ -47,10 +47,10 @@ func (c *Cluster) Audit() Counts {
 }
 
 // Leader returns the name of the running node that leads the shard of the given entity, in the tenant
-// "default". Kill that node to test a failover.
+// of [Cluster.Client]. Kill that node to test a failover.
 func (c *Cluster) Leader(of entity.Address) (name string) {
 	c.tb.Helper()
-	c.eventually(func(ctx context.Context, admin nodev1.AdminServiceClient) error {
+	c.eventually(c.credentials.AuditToken, func(ctx context.Context, admin nodev1.AdminServiceClient) error {
 		status, err := admin.Status(ctx, &nodev1.StatusRequest{})
 		if err = cmp.Or(err, adminclient.KnowsShards(status)); err != nil {
 			return err
@@ -59,7 +59,8 @@ func (c *Cluster) Leader(of entity.Address) (name string) {
 		if err != nil {
 			return err
 		}
-		name = adminclient.ShardOf(status, shards.Locate(entity.Ref{Tenant: "default", Kind: of.Kind, ID: of.ID})).GetLeader()
+		ref := entity.Ref{Tenant: cmp.Or(c.credentials.Tenant, "default"), Kind: of.Kind, ID: of.ID}
+		name = adminclient.ShardOf(status, shards.Locate(ref)).GetLeader()
 		if !slices.Contains(c.running(), name) {
 			return fmt.Errorf("%s %q has no leader", of.Kind, of.ID)
 		}
@@ -71,7 +72,7 @@ func (c *Cluster) Leader(of entity.Address) (name string) {
 // quiesced waits until all events are acknowledged, and returns an audit of the cluster.
 func (c *Cluster) quiesced() (report *adminclient.AuditReport) {
 	c.tb.Helper()
-	c.eventually(func(ctx context.Context, admin nodev1.AdminServiceClient) (err error) {
+	c.eventually(c.credentials.AuditToken, func(ctx context.Context, admin nodev1.AdminServiceClient) (err error) {
 		c.tb.Helper()
 		if err := c.drained(ctx, admin); err != nil {
 			return err
@@ -110,13 +111,13 @@ func (c *Cluster) drained(ctx context.Context, admin nodev1.AdminServiceClient) 
 
 // eventually calls try with the admin client of a running node until it succeeds. It polls because the admin
 // API has no stream to wait on.
-func (c *Cluster) eventually(try func(context.Context, nodev1.AdminServiceClient) error) {
+func (c *Cluster) eventually(token string, try func(context.Context, nodev1.AdminServiceClient) error) {
 	c.tb.Helper()
 	running := c.running()
 	if 2*len(running) <= len(c.names) {
 		c.tb.Fatalf("%d of %d nodes run: restart a majority first", len(running), len(c.names))
 	}
-	cluster := adminclient.NewCluster(adminclient.Config{Addresses: []string{c.Addresses(running[0]).GRPC}})
+	cluster := adminclient.NewCluster(adminclient.Config{Addresses: []string{c.Addresses(running[0]).GRPC}, TLS: c.credentials.TLS, Token: token})
 	defer cluster.Close()
 	admin := cluster.Admin()
 	wait.For(c.tb, func(ctx context.Context) (struct{}, error) {

@@ -2,6 +2,7 @@ package nodetest
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"log/slog"
 	"net"
@@ -30,6 +31,22 @@ type Cluster struct {
 	kinds   func() []entity.Definer
 	changes []func(*node.Config)
 	client  *client.Client
+
+	credentials Credentials
+}
+
+// Credentials let the methods of a [Cluster] call nodes that require TLS and tokens.
+type Credentials struct {
+	// TLS verifies the nodes' certificates. If it is nil, the connections do not use TLS.
+	TLS *tls.Config
+	// ClientToken is the token of [Cluster.Client].
+	ClientToken string
+	// Tenant is the tenant of ClientToken. The default is "default".
+	Tenant string
+	// AuditToken needs the permission "audit". Audit, Quiesce and Leader use it.
+	AuditToken string
+	// DefinitionsToken needs the permission "definitions". DefineSinks, DefineSources and Webhook use it.
+	DefinitionsToken string
 }
 
 type member struct {
@@ -42,6 +59,12 @@ type member struct {
 // of Cluster use neither a token nor TLS.
 func Start(tb testing.TB, size int, kinds func() []entity.Definer, changes ...func(*node.Config)) *Cluster {
 	tb.Helper()
+	return StartWithCredentials(tb, Credentials{}, size, kinds, changes...)
+}
+
+// StartWithCredentials is like [Start], for nodes whose "changes" functions give them certificates or tokens.
+func StartWithCredentials(tb testing.TB, credentials Credentials, size int, kinds func() []entity.Definer, changes ...func(*node.Config)) *Cluster {
+	tb.Helper()
 	if size < 1 {
 		tb.Fatalf("a cluster of %d nodes: it needs one, and three to outlive a kill", size)
 	}
@@ -49,6 +72,7 @@ func Start(tb testing.TB, size int, kinds func() []entity.Definer, changes ...fu
 	// port of a killed node.
 	c := &Cluster{tb: tb, name: "test-" + client.NewKey(), dir: tb.TempDir(), members: map[string]*member{}, kinds: kinds, changes: changes}
 	c.secrets = filepath.Join(c.dir, "secrets")
+	c.credentials = credentials
 	for i := range size {
 		name := fmt.Sprint("n", i+1)
 		c.names, c.members[name] = append(c.names, name), &member{log: testnode.Logger(tb, name)}
@@ -74,15 +98,16 @@ func (c *Cluster) connect() {
 	for _, name := range c.names {
 		first = append(first, c.Addresses(name).GRPC)
 	}
-	var err error
-	c.client, err = client.New(client.Config{Addresses: first, Dial: func(ctx context.Context, address string) (net.Conn, error) {
+	dial := func(ctx context.Context, address string) (net.Conn, error) {
 		name := c.names[slices.Index(first, address)]
 		n := c.members[name].running.Load()
 		if n == nil {
 			return nil, fmt.Errorf("node %s is killed", name)
 		}
 		return socket.Dial(ctx, n.Addresses().GRPC)
-	}})
+	}
+	var err error
+	c.client, err = client.New(client.Config{Addresses: first, Dial: dial, TLS: c.credentials.TLS, Token: c.credentials.ClientToken})
 	c.must(err)
 	c.tb.Cleanup(func() { _ = c.client.Close() }) // the code under test may have closed it
 }

@@ -15,6 +15,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/sink"
 	"writ/actors/source"
+	"writ/internal/base/platform/socket"
 	"writ/internal/kinds/definitions"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -34,7 +35,7 @@ func (c *Cluster) SetSecret(name, value string) {
 func (c *Cluster) DefineSinks(file string) {
 	c.tb.Helper()
 	defined := c.define(nodev1.Definition_SINK, file)
-	c.eventually(func(ctx context.Context, admin nodev1.AdminServiceClient) error {
+	c.eventually(c.credentials.DefinitionsToken, func(ctx context.Context, admin nodev1.AdminServiceClient) error {
 		return adminclient.EachLane(ctx, admin, &nodev1.ListLanesRequest{}, func(l adminclient.Lane) error {
 			if to := l.Info.GetDestination().GetKind(); defined[to] != "" && sink.AwaitsDefinition(to, l.Info.GetLane()) {
 				return fmt.Errorf("a lane to sink %s is still parked", to)
@@ -55,7 +56,7 @@ func (c *Cluster) define(class nodev1.Definition_Class, file string) map[string]
 	c.tb.Helper()
 	texts, err := definitions.Parse([]byte(file))
 	c.must(err)
-	c.eventually(func(ctx context.Context, admin nodev1.AdminServiceClient) error {
+	c.eventually(c.credentials.DefinitionsToken, func(ctx context.Context, admin nodev1.AdminServiceClient) error {
 		c.tb.Helper()
 		_, err := admin.ChangeDefinitions(ctx, &nodev1.ChangeDefinitionsRequest{Class: class, Set: texts, Confirmed: true})
 		return c.unlessInvalid(err)
@@ -80,19 +81,23 @@ func (c *Cluster) unlessInvalid(err error) error {
 // command, the error is an *entity.Rejection that has only its Reason set, because a sender gets no details.
 func (c *Cluster) Webhook(name, id, body string, headers ...string) (outcome error) {
 	c.tb.Helper()
-	c.eventually(func(ctx context.Context, admin nodev1.AdminServiceClient) error {
+	scheme, sender := "http://", http.DefaultClient
+	if c.credentials.TLS != nil {
+		scheme, sender = "https://", &http.Client{Transport: &http.Transport{DialContext: socket.DialHTTP, TLSClientConfig: c.credentials.TLS}}
+	}
+	c.eventually(c.credentials.DefinitionsToken, func(ctx context.Context, admin nodev1.AdminServiceClient) error {
 		c.tb.Helper()
 		list, err := admin.ListDefinitions(ctx, &nodev1.ListDefinitionsRequest{Class: nodev1.Definition_SOURCE, Name: name})
 		if err != nil {
 			return c.unlessInvalid(err)
 		}
-		req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+c.Addresses(c.running()[0]).HTTP+"/in/"+name, strings.NewReader(body))
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost, scheme+c.Addresses(c.running()[0]).HTTP+"/in/"+name, strings.NewReader(body))
 		c.must(err)
 		if req.Header, err = source.Sign(adminclient.EffectiveJSON(list.GetDefinitions()[0]), definitions.Secrets(c.secrets), id, []byte(body), headers); err != nil {
 			c.tb.Fatalf("source %q: %v", name, err)
 		}
 		req.Close = true
-		res, err := http.DefaultClient.Do(req)
+		res, err := sender.Do(req)
 		if err != nil {
 			return err
 		}

@@ -20,13 +20,16 @@ type Pair struct {
 }
 
 // NewAuthority makes one that vouches for itself.
-func NewAuthority() Pair {
-	return Pair{}.sign(&x509.Certificate{IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}, 24*time.Hour)
+func NewAuthority() Pair { return NewAuthorityFor(24 * time.Hour) }
+
+// NewAuthorityFor makes an authority that is valid for the given time.
+func NewAuthorityFor(life time.Duration) Pair {
+	return Pair{}.sign(&x509.Certificate{IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}, life)
 }
 
-// Issue makes a certificate for a name and for 127.0.0.1.
-func (p Pair) Issue(name string, life time.Duration) Pair {
-	return p.sign(&x509.Certificate{DNSNames: []string{name}, IPAddresses: []net.IP{{127, 0, 0, 1}}}, life)
+// Issue makes a certificate for a name, for 127.0.0.1, and for any further addresses.
+func (p Pair) Issue(name string, life time.Duration, more ...net.IP) Pair {
+	return p.sign(&x509.Certificate{DNSNames: []string{name}, IPAddresses: append([]net.IP{{127, 0, 0, 1}}, more...)}, life)
 }
 
 func (p Pair) sign(c *x509.Certificate, life time.Duration) Pair {
