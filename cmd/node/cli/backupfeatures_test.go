@@ -66,6 +66,7 @@ func TestArchivedLogIsReadFromAReplicaThatHasIt(t *testing.T) {
 }
 
 func testArchivedLogIsReadFromAReplicaThatHasIt(t *testing.T) {
+	secure(t)
 	c := operate(t, 4, account.Kinds, twoShards)
 	c.depositRound()
 	var askedFollower atomic.Bool
@@ -182,6 +183,7 @@ func (s *silentReplicas) ReadLog(ctx context.Context, req *nodev1.ReadLogRequest
 
 func TestSilentNodeIsNoGapInTheArchivedLog(t *testing.T) {
 	virtual.Test(t, func(t *testing.T) {
+		secure(t)
 		c := operate(t, 3, account.Kinds, twoShards)
 		cluster := &silentReplicas{BackupServiceClient: nodev1.NewBackupServiceClient(c.conn())}
 		var named atomic.Bool
@@ -215,7 +217,7 @@ func (s *swapped) Invoke(ctx context.Context, method string, req, res any, opts 
 
 func (o operated) conn() *grpc.ClientConn {
 	o.t.Helper()
-	conn, err := virtual.DialGRPC(o.Addresses("n1").GRPC)
+	conn, err := credentialsOf(o.t).Dial(o.Addresses("n1").GRPC)
 	noError(o.t, err)
 	o.t.Cleanup(func() { _ = conn.Close() })
 	return conn

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -33,6 +34,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	testingv1 "writ/proto/writ/testing/v1"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -64,6 +66,43 @@ func ownKinds() []entity.Definer {
 	return append(account.Kinds(), shop)
 }
 
+// securedTests holds the credentials of each *testing.T that has called secure.
+var securedTests sync.Map
+
+// secure gives TLS and tokens to the clusters that the test goes on to start with startCluster or operate. Each of its
+// command lines then has the narrowest token. kinds limits the tokens of deploys and workers.
+func secure(t *testing.T, kinds ...string) {
+	t.Helper()
+	secureWith(t, secured.Options{Kinds: kinds})
+}
+
+func secureWith(t *testing.T, options secured.Options) {
+	t.Helper()
+	securedTests.Store(t, secured.New(t, options))
+}
+
+// secureIfSeveral is secure for a test whose cluster may have a single node.
+func secureIfSeveral(t *testing.T, nodes int) {
+	t.Helper()
+	if nodes > 1 {
+		secure(t)
+	}
+}
+
+// credentialsOf returns nil if the test's clusters are open.
+func credentialsOf(t *testing.T) *secured.Credentials {
+	t.Helper()
+	stored, _ := securedTests.Load(t)
+	credentials, _ := stored.(*secured.Credentials)
+	return credentials
+}
+
+// startCluster is nodetest.Start with the test's credentials.
+func startCluster(t *testing.T, size int, kinds func() []entity.Definer, changes ...func(*node.Config)) *nodetest.Cluster {
+	t.Helper()
+	return credentialsOf(t).Start(t, size, kinds, changes...).Cluster
+}
+
 // startNode runs a cluster of one node.
 func startNode(t *testing.T, change func(*node.Config)) *node.Node {
 	t.Helper()
@@ -76,7 +115,7 @@ func startNode(t *testing.T, change func(*node.Config)) *node.Node {
 // clusterAt gives clients for the nodes at these addresses.
 func clusterAt(t *testing.T, addrs ...string) *adminclient.Cluster {
 	t.Helper()
-	c := adminclient.NewCluster(adminclient.Config{Addresses: addrs})
+	c := adminclient.NewCluster(credentialsOf(t).Admin(secured.View, addrs...))
 	t.Cleanup(c.Close)
 	return c
 }
@@ -107,7 +146,7 @@ func call(t *testing.T, args ...string) result {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var out, errs bytes.Buffer
-	err := run(ctx, args, account.Kinds(), streams{out: &out, err: &errs})
+	err := run(ctx, credentialsOf(t).Args(args...), account.Kinds(), streams{out: &out, err: &errs})
 	if err != nil && !errors.Is(err, errSilent) {
 		fmt.Fprintln(&errs, "writ:", err)
 	}

@@ -17,6 +17,7 @@ import (
 func TestCanStop(t *testing.T) { virtual.Test(t, testCanStop) }
 
 func testCanStop(t *testing.T) {
+	secure(t)
 	c := operate(t, 3, account.Kinds)
 	canStop := func(args ...string) result {
 		return call(t, append([]string{"cluster", "can-stop", "--addr", c.Addresses("n1").GRPC}, args...)...)
@@ -55,6 +56,7 @@ func TestStatusWarnsOfClocksAndZones(t *testing.T) { virtual.Test(t, testStatusW
 func testStatusWarnsOfClocksAndZones(t *testing.T) {
 	var offset atomic.Int64
 	offset.Store(int64(24 * time.Hour))
+	secure(t)
 	c := operate(t, 3, account.Kinds, func(cfg *node.Config) {
 		cfg.Zone = map[string]string{"n1": "a", "n2": "a", "n3": "b"}[cfg.ID]
 		if cfg.ID == "n2" {

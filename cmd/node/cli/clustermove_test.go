@@ -9,7 +9,6 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"writ/cmd/node/nodetest"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/virtual"
@@ -18,7 +17,8 @@ import (
 // startThree runs a cluster of three nodes, for calls.
 func startThree(t *testing.T) caller {
 	t.Helper()
-	c := nodetest.Start(t, 3, ownKinds)
+	secure(t)
+	c := startCluster(t, 3, ownKinds)
 	addrs := []string{c.Addresses("n1").GRPC, c.Addresses("n2").GRPC, c.Addresses("n3").GRPC}
 	return towards("--addr", strings.Join(addrs, ","))
 }

@@ -48,6 +48,7 @@ func TestSplitDuringAnElection(t *testing.T) {
 	t.Parallel()
 	for outage, want := range map[time.Duration]int{10 * time.Second: 0, time.Minute: exitcode.Unknown} {
 		virtual.Run(t, outage.String(), func(t *testing.T) {
+			secure(t)
 			c := operate(t, 3, ownKinds)
 			st, err := clusterAt(t, c.Addresses("n1").GRPC).Status(t.Context())
 			noError(t, err)

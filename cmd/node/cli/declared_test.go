@@ -19,9 +19,9 @@ import (
 	"writ/actors/entity"
 	"writ/actors/entitytest"
 	"writ/cmd/node/node"
-	"writ/cmd/node/nodetest"
 	"writ/internal/tools/exitcode"
 	testingv1 "writ/proto/writ/testing/v1"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -92,7 +92,7 @@ func fetch(t *testing.T, method, url string) (status int, text string) {
 	req, err := http.NewRequestWithContext(t.Context(), method, url, nil)
 	noError(t, err)
 	req.Header.Set("Writ-Console", "1")
-	res, err := http.DefaultClient.Do(req)
+	res, err := credentialsOf(t).HTTP(secured.View).Do(req)
 	noError(t, err)
 	defer res.Body.Close()
 	body, err := io.ReadAll(res.Body)
@@ -199,7 +199,8 @@ func testParkedLanesResumeOnAllNodes(t *testing.T) {
 		t.Skip("slow")
 	}
 	const lanes = 600 // more than a page for each shard
-	c := nodetest.Start(t, 3, func() []entity.Definer { return customerKinds(bankSettings, "") })
+	secure(t)
+	c := startCluster(t, 3, func() []entity.Definer { return customerKinds(bankSettings, "") })
 	for i := range lanes {
 		entitytest.Call(t, c.Client(), customerPays, fmt.Sprint(i), &testingv1.Order{AmountMinor: 200})
 	}
@@ -208,7 +209,7 @@ func testParkedLanesResumeOnAllNodes(t *testing.T) {
 	}, fmt.Sprint("parked: ", lanes))
 	c.Kill("n2")
 	definition, calls, keys := fakeBank(t)
-	c.DefineSinks(definition)
+	c.DefineSinks(credentialsOf(t).Sinks(t, definition))
 	// If a leadership moves, the new leader repeats the calls that were in flight, with the same keys.
 	if counts := c.Audit(); counts.Applied != 2*lanes || keys.Load() != lanes {
 		t.Errorf("%+v, after %d calls with %d keys", counts, calls.Load(), keys.Load())

@@ -26,6 +26,7 @@ import (
 	"writ/internal/tools/adminclient"
 	v1 "writ/proto/writ/combined/v1"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -81,9 +82,9 @@ func runWorker(t *testing.T, address string, app worker.App) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
-	go func() {
-		done <- worker.Run(ctx, worker.Config{URLs: []string{"http://" + address}, Logger: testnode.Logger(t, "worker")}, app)
-	}()
+	config := credentialsOf(t).Worker(address)
+	config.Logger = testnode.Logger(t, "worker")
+	go func() { done <- worker.Run(ctx, config, app) }()
 	stop = sync.OnceFunc(func() {
 		cancel()
 		noError(t, <-done)
@@ -98,7 +99,9 @@ func withAPI(cfg *node.Config) { cfg.Web.API = "on" }
 func TestRollingDeployOfWorkers(t *testing.T) { virtual.Test(t, testRollingDeployOfWorkers) }
 
 func testRollingDeployOfWorkers(t *testing.T) {
-	c := nodetest.Start(t, 3, account.Kinds, withAPI)
+	const schedules = "the-token-of-the-schedules" // they run in the tenant "default"
+	secureWith(t, secured.Options{Kinds: []string{"visits"}, Tokens: map[string]secured.Entry{schedules: {Tenant: "default"}}})
+	c := startCluster(t, 3, account.Kinds, withAPI)
 	writ := towards("--addr", c.Addresses("n2").GRPC)
 	start := func(second bool) (stop func()) { return runWorker(t, c.Addresses("n1").HTTP, visitsApp(second)) }
 	awaitWorkers := func(n uint32) {
@@ -154,8 +157,13 @@ func testRollingDeployOfWorkers(t *testing.T) {
 	eventually(t, func() bool {
 		return strings.Contains(writ(t, "entities", "count", "--kind", "visits", "--index", "cause", "--value", "load").out, fmt.Sprint(entities))
 	})
+	config := credentialsOf(t).Client(c.Addresses("n1").GRPC)
+	config.Token = schedules
+	inDefault, err := client.New(config)
+	noError(t, err)
+	defer func() { _ = inDefault.Close() }()
 	eventually(t, func() bool {
-		page, err := client.ReadJournalPage(t.Context(), c.Client(), entity.NewJournal[*v1.Posting](visitsKind, "history"), "clock")
+		page, err := client.ReadJournalPage(t.Context(), inDefault, entity.NewJournal[*v1.Posting](visitsKind, "history"), "clock")
 		return err == nil && len(page.Entries) > 0
 	})
 	expectOutput(t, writ(t, "check"), 0, "0 breaking changes, 0 warnings")
@@ -182,7 +190,7 @@ func testRollingDeployOfWorkers(t *testing.T) {
 // settledTerms waits until each shard is led by its preferred node, and returns the Raft term of each.
 func settledTerms(t *testing.T, c *nodetest.Cluster) map[uint32]uint64 {
 	t.Helper()
-	conn, err := virtual.DialGRPC(c.Addresses("n1").GRPC)
+	conn, err := credentialsOf(t).Dial(c.Addresses("n1").GRPC)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -237,7 +245,8 @@ func TestCheckAndDeploySurviveElections(t *testing.T) {
 }
 
 func testCheckAndDeploySurviveElections(t *testing.T) {
-	c, names, fields := nodetest.Start(t, 3, account.Kinds), []string{"n1", "n2", "n3"}, ""
+	secure(t, "piggy")
+	c, names, fields := startCluster(t, 3, account.Kinds), []string{"n1", "n2", "n3"}, ""
 	for i, name := range slices.Concat(names, names) {
 		var addresses []string
 		for _, name := range names {

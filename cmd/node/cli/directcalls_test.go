@@ -11,10 +11,10 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/cmd/node/nodetest"
 	"writ/internal/services/backup/restore"
 	testingv1 "writ/proto/writ/testing/v1"
 	"writ/sharding"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -60,7 +60,8 @@ func (r *routeRig) start(nodes int, limits string, work func()) {
 	r.t.Cleanup(server.Close)
 	r.url = server.URL
 	r.completed = map[string]bool{}
-	r.Cluster = nodetest.Start(r.t, nodes, r.kinds)
+	secureIfSeveral(r.t, nodes)
+	r.Cluster = startCluster(r.t, nodes, r.kinds)
 	r.define(limits, `"unknown": "park"`)
 	if nodes > 1 {
 		<-time.After(10 * time.Second) // the leaderships are balanced
@@ -113,7 +114,7 @@ func TestPlannedHandoversLoseNoReplyOfABusyEntity(t *testing.T) {
 		},
 		"drain": func(r *routeRig, leader string) { r.writ("cluster drain "+leader, "exit 0") },
 		"split": func(r *routeRig, _ string) {
-			shard := sharding.Locate(4, entity.Ref{Tenant: "default", Kind: string(payers), ID: "payouts"})
+			shard := sharding.Locate(4, entity.Ref{Tenant: secured.Tenant, Kind: string(payers), ID: "payouts"})
 			r.writ(fmt.Sprint("cluster split ", shard), "exit 0")
 		},
 	} {

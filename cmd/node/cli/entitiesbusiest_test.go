@@ -11,6 +11,7 @@ import (
 
 func TestBusiestEntitiesAndFailingHandlersAreListed(t *testing.T) {
 	virtual.Test(t, func(t *testing.T) {
+		secure(t)
 		c := operate(t, 3, ownKinds)
 		writ := func(node string, args ...string) result {
 			return call(t, append(args, "--addr", c.Addresses(node).GRPC)...)

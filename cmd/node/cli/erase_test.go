@@ -17,7 +17,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/cmd/node/node"
-	"writ/cmd/node/nodetest"
 	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/virtual"
 )
@@ -73,7 +72,8 @@ func testEraseACustomer(t *testing.T) {
 	log, err := os.Create(filepath.Join(dir, "nodes.txt"))
 	noError(t, err)
 	t.Cleanup(func() { _ = log.Close() })
-	c := nodetest.Start(t, 3, func() []entity.Definer { return []entity.Definer{customerKind()} }, func(cfg *node.Config) {
+	secure(t)
+	c := startCluster(t, 3, func() []entity.Definer { return []entity.Definer{customerKind()} }, func(cfg *node.Config) {
 		cfg.Dir, cfg.Shards = filepath.Join(dir, cfg.ID), 2
 		cfg.Window, cfg.RetryHorizon = 5*time.Second, time.Second
 		cfg.Logger = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))

@@ -25,7 +25,8 @@ type exampleCluster struct {
 func newExampleCluster(t *testing.T, size int) *exampleCluster {
 	t.Helper()
 	c, flag := &exampleCluster{t: t}, examplesFlag{}
-	c.Cluster = nodetest.Start(t, size, func() []entity.Definer { return flag.hosted(account.Kinds()) }, func(cfg *node.Config) { c.config = *cfg })
+	secureIfSeveral(t, size)
+	c.Cluster = startCluster(t, size, func() []entity.Definer { return flag.hosted(account.Kinds()) }, func(cfg *node.Config) { c.config = *cfg })
 	flag.NoExamples = true
 	return c
 }
@@ -62,6 +63,7 @@ func (c *exampleCluster) expectNotServing() {
 	c.t.Helper()
 	c.Kill(c.config.ID)
 	c.config.Kinds = account.Kinds()
+	credentialsOf(c.t).Configure(&c.config)
 	n := testnode.Start(c.t, c.config)
 	eventually(c.t, func() bool { return strings.Contains(n.Readiness().Reasons["kinds"], "--no-examples") })
 	expectOutput(c.t, call(c.t, "cluster", "accept", c.config.ID, "--yes", "--addr", n.Addresses().GRPC), 1, "--no-examples")

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"encoding/base64"
 	"net/http"
 	"slices"
 	"strings"
@@ -31,8 +30,8 @@ func TestProblemsShowEverywhere(t *testing.T) {
 			[]string{problem.CommandsRefused, problem.DiskCapReached},
 			true,
 		},
-		"dead node": { // with a key, the nodes compare their keys
-			func(cfg *node.Config) { cfg.GossipKey = base64.StdEncoding.EncodeToString(make([]byte, 32)) },
+		"dead node": { // the nodes also compare their keys
+			nil,
 			func(c operated) { c.Kill("n3"); <-time.After(20 * time.Second) },
 			[]string{problem.NodeDown, problem.ShardDegraded},
 			true,
@@ -51,6 +50,7 @@ func TestProblemsShowEverywhere(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			virtual.Test(t, func(t *testing.T) {
+				secure(t)
 				c := operate(t, 3, ownKinds, func(cfg *node.Config) {
 					cfg.Web.API = "on"
 					if tt.configure != nil {
@@ -94,6 +94,6 @@ func TestProblemsShowEverywhere(t *testing.T) {
 
 func getPage(t *testing.T, url string) string {
 	t.Helper()
-	_, text := fetch(t, http.MethodGet, "http://"+url)
+	_, text := fetch(t, http.MethodGet, credentialsOf(t).URL(url))
 	return text
 }

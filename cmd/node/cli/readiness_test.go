@@ -17,7 +17,6 @@ import (
 	"writ/cmd/node/node"
 	"writ/internal/base/problem"
 	"writ/internal/base/util/wait"
-	"writ/internal/tools/adminclient"
 	"writ/test/helpers/virtual"
 )
 
@@ -26,9 +25,9 @@ func TestNodeStaysReadyBesideAShardWithoutMajority(t *testing.T) {
 }
 
 func testNodeStaysReadyBesideAShardWithoutMajority(t *testing.T) {
+	secure(t)
 	c := operate(t, 5, account.Kinds)
-	admin := adminclient.NewCluster(adminclient.Config{Addresses: []string{c.Addresses("n1").GRPC}})
-	defer admin.Close()
+	admin := clusterAt(t, c.Addresses("n1").GRPC)
 	holders := wait.For(t, func(ctx context.Context) ([]string, error) {
 		s, err := admin.Status(ctx)
 		if err != nil || len(s.GetMetaVoters()) < 5 { // else the meta group could lose its majority, too
@@ -69,6 +68,7 @@ func TestShardFileThatCannotBeOpened(t *testing.T) { virtual.Test(t, testShardFi
 
 func testShardFileThatCannotBeOpened(t *testing.T) {
 	dir := t.TempDir()
+	secure(t)
 	c := operate(t, 3, ownKinds, on(dir))
 	c.Kill("n1")
 	files, err := filepath.Glob(filepath.Join(dir, "shards", "*"))

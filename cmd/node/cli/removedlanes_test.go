@@ -80,6 +80,7 @@ func TestReportsAfterALaneIsRemoved(t *testing.T) {
 // One audit passes whenever it is run, without help from its caller.
 func TestAuditDuringSplitsAndElections(t *testing.T) {
 	virtual.Test(t, func(t *testing.T) {
+		secure(t)
 		c := operate(t, 3, chain, twoShards)
 		splits := 1
 		if os.Getenv("WRIT_LONG") != "" {

@@ -13,7 +13,6 @@ import (
 	"writ/actors/entity"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
-	"writ/cmd/node/nodetest"
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -63,7 +62,7 @@ func (s tillShell) want(succeeds bool, line string, texts ...string) string {
 		args = append(args, "--token", s.token)
 	}
 	var stderr strings.Builder
-	status := Run(s.t.Context(), args, &out, &stderr, tillKinds()...)
+	status := Run(s.t.Context(), credentialsOf(s.t).Args(args...), &out, &stderr, tillKinds()...)
 	got := out.String() + stderr.String()
 	if succeeds != (status == 0) {
 		s.t.Fatalf("writ %s: status %d: %s", line, status, got)
@@ -149,13 +148,15 @@ func TestNodeRefusesToMisread(t *testing.T) { virtual.Test(t, testNodeRefusesToM
 
 func testNodeRefusesToMisread(t *testing.T) {
 	configs := map[string]node.Config{}
-	c := nodetest.Start(t, 3, tillKinds, func(cfg *node.Config) { cfg.AcceptChanges = false; configs[cfg.ID] = *cfg })
+	secure(t)
+	c := startCluster(t, 3, tillKinds, func(cfg *node.Config) { cfg.AcceptChanges = false; configs[cfg.ID] = *cfg })
 	old := tillShell{t: t, addr: c.Addresses("n1").GRPC}
 	old.want(true, tillOrder("k1", "EUR", 5))
 	// startBroken starts a node whose kind "till" has another state, without an Upgrade.
 	startBroken := func(name string) *node.Node {
 		cfg := configs[name]
 		cfg.Kinds, cfg.Join = []entity.Definer{withState[*testingv1.Told]("till")}, []string{c.Addresses("n1").Gossip}
+		credentialsOf(t).Configure(&cfg)
 		return startUntilCleanup(t, cfg)
 	}
 	refuses := func(n *node.Node) {
@@ -240,7 +241,7 @@ func withState[S proto.Message](name string) *entity.Kind[S] {
 // forward sends a command to a node as another node would, if it took that one for the leader.
 func forward(t *testing.T, to *node.Node, kind string, command proto.Message) error {
 	t.Helper()
-	conn, err := virtual.DialGRPC(to.Addresses().GRPC)
+	conn, err := credentialsOf(t).DialAsNode(to.Addresses().GRPC)
 	if err != nil {
 		return err
 	}
@@ -260,8 +261,8 @@ func forward(t *testing.T, to *node.Node, kind string, command proto.Message) er
 	}
 	submit := &writv1.SubmitRequest{Entity: &writv1.EntityRef{Kind: kind, Id: "a"}, IdempotencyKey: "forwarded", Command: packed}
 	_, err = nodev1.NewNodeServiceClient(conn).Forward(t.Context(), &nodev1.ForwardRequest{
-		ClusterId: status.GetClusterId(), Shard: shards.Locate(entity.Ref{Tenant: "default", Kind: kind, ID: "a"}),
-		Tenant: "default", Call: &nodev1.ForwardRequest_Submit{Submit: submit},
+		ClusterId: status.GetClusterId(), Shard: shards.Locate(entity.Ref{Tenant: credentialsOf(t).Tenant(), Kind: kind, ID: "a"}),
+		Tenant: credentialsOf(t).Tenant(), Call: &nodev1.ForwardRequest_Submit{Submit: submit},
 	})
 	return err
 }

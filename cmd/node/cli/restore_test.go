@@ -40,7 +40,7 @@ type operated struct {
 
 func operate(t *testing.T, size int, kinds func() []entity.Definer, changes ...func(*node.Config)) operated {
 	t.Helper()
-	return operated{nodetest.Start(t, size, kinds, changes...), t}
+	return operated{startCluster(t, size, kinds, changes...), t}
 }
 
 // on starts n1 on a directory.
@@ -64,6 +64,11 @@ func (o operated) writ(args ...string) result {
 
 func (o operated) define(class, text string) {
 	o.t.Helper()
+	if class == "sinks" {
+		text = credentialsOf(o.t).Sinks(o.t, text)
+	} else {
+		text = credentialsOf(o.t).Sources(o.t, text)
+	}
 	file := filepath.Join(o.t.TempDir(), "definitions.json")
 	noError(o.t, os.WriteFile(file, []byte(text), 0o600))
 	o.writ(class, "set", "-f", file)

@@ -119,6 +119,7 @@ func payUnderFaults(t *testing.T, seed uint64, backups int) *lostCluster {
 	random, topic, l := rand.New(rand.NewPCG(seed, 0)), servers.Kafka(t, 2, "in"), &lostCluster{archive: t.TempDir()}
 	var secrets func(*node.Config)
 	l.processor, secrets = (&processor{keys: map[string]bool{}, booked: map[string]int{}}).fork(t, seed)
+	secure(t)
 	old := operate(t, 3, payerKinds, secrets)
 	old.define("sinks", `{"card": {"http": {"url": "secret:processor", "key_window": "24h"}}, "cash": {"http": {"url": "secret:processor", "unknown": "park"}}}`)
 	old.define("sources", fmt.Sprintf(`{"in": {"kafka": {"brokers": [%q], "topic": "in"}, "routes": {"*": {"kind": "payer", "command": "writ.testing.v1.Act"}}}}`, topic.ListenAddrs()[0]))
@@ -195,6 +196,7 @@ func (l *lostCluster) restore(t *testing.T, seed uint64, backup string) (replays
 	random := rand.New(rand.NewPCG(seed, 2))
 	books, secrets := l.processor.fork(t, seed)
 	dir, _ := restoreBackup(t, l.archive, "--backup", backup)
+	secure(t)
 	r := operate(t, 1, payerKinds, on(dir), secrets)
 	r.writ("cluster", "resume", "--wait", "0s")
 	fresh := payment{&testingv1.Act{What: "timer pay", Text: "card-new", ToKind: "card"}, time.Now()}

@@ -24,6 +24,7 @@ import (
 	accountv1 "writ/proto/writ/account/v1"
 	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/sagashop"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -39,7 +40,7 @@ type shopVendor struct {
 func (v *shopVendor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var body struct{ Text string }
 	_ = json.NewDecoder(r.Body).Decode(&body) // a probe has no body
-	key, status := r.Header.Get("Idempotency-Key"), http.StatusOK
+	key, status := strings.TrimSuffix(r.Header.Get("Idempotency-Key"), "@"+secured.Tenant), http.StatusOK
 	if set, ok := v.statuses.Load(key); ok {
 		status = set.(int)
 	}
@@ -68,6 +69,7 @@ func newSagaRig(t *testing.T, size int, kinds func() []entity.Definer, changes .
 	server := virtual.NewServer(r.vendor)
 	t.Cleanup(server.Close)
 	r.vendor.url = server.URL
+	secureIfSeveral(t, size)
 	r.start(size, kinds, changes...)
 	r.defineVendor("", `"unknown": "park"`)
 	return r
@@ -86,7 +88,8 @@ func (r *sagaRig) file(text string) string {
 
 func (r *sagaRig) defineVendor(options, settings string) {
 	r.t.Helper()
-	r.writ(0, "sinks set --yes -f "+r.file(fmt.Sprintf(`{"vendor": {%s "http": {"url": %q, %s}}}`, options, r.vendor.url, settings)))
+	sinks := fmt.Sprintf(`{"vendor": {%s "http": {"url": %q, %s}}}`, options, r.vendor.url, settings)
+	r.writ(0, "sinks set --yes -f "+r.file(credentialsOf(r.t).Sinks(r.t, sinks)))
 }
 
 func (r *sagaRig) writ(status int, line string, texts ...string) string {

@@ -52,7 +52,8 @@ func newCallRig(t *testing.T, nodes int, respond func(buyer string) int) *callRi
 		}
 	}))
 	t.Cleanup(server.Close)
-	r.url, r.Cluster = server.URL, nodetest.Start(t, nodes, func() []entity.Definer {
+	secureIfSeveral(t, nodes)
+	r.url, r.Cluster = server.URL, startCluster(t, nodes, func() []entity.Definer {
 		const buyers entity.Name[*accountv1.Deposit] = "buyer"
 		k, vendor := buyers.Kind(), entity.NewSink[*accountv1.Deposit, *accountv1.Posted](buyers, "vendor", "")
 		entity.Handle(k, func(c *entity.Context, _, cmd *accountv1.Deposit) (*accountv1.Deposit, error) {
@@ -95,7 +96,7 @@ func (r *callRig) locked(do func()) {
 }
 
 func (r *callRig) define(limits, settings string) {
-	r.DefineSinks(fmt.Sprintf(`{"vendor": {%s "http": {"url": %q, %s}}}`, limits, r.url, settings))
+	r.DefineSinks(credentialsOf(r.t).Sinks(r.t, fmt.Sprintf(`{"vendor": {%s "http": {"url": %q, %s}}}`, limits, r.url, settings)))
 }
 
 func (r *callRig) writ(line string, want ...string) string {

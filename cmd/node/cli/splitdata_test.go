@@ -89,7 +89,7 @@ func shardsIn(r restore.Report) (shards []uint32) {
 // backupOptions go through n1, and show each call to before.
 func (o operated) backupOptions(before func(req any)) backup.Options {
 	o.t.Helper()
-	conn, err := virtual.DialGRPC(o.Addresses("n1").GRPC,
+	conn, err := credentialsOf(o.t).Dial(o.Addresses("n1").GRPC,
 		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, req, res any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 			before(req)
 			return invoke(ctx, method, req, res, conn, opts...)
@@ -170,6 +170,7 @@ func TestPointsBeforeBetweenAndAfterSplits(t *testing.T) {
 }
 
 func testPointsBeforeBetweenAndAfterSplits(t *testing.T) {
+	secure(t)
 	c := operate(t, 3, account.Kinds, twoShards)
 	archive, place := openArchive(t)
 	var made atomic.Int32
@@ -430,6 +431,7 @@ func TestChangeStreamWhileShardsSplit(t *testing.T) {
 }
 
 func testChangeStreamWhileShardsSplit(t *testing.T) {
+	secure(t)
 	c := operate(t, 3, account.Kinds, twoShards)
 	c.payRound()
 	c.Quiesce()
