@@ -11,6 +11,7 @@ import (
 	"writ/actors/entity"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
+	"writ/test/helpers/secured"
 )
 
 // suite takes one source through everything that can happen to it. Its steps build on each other.
@@ -199,7 +200,7 @@ func (s *suite) removedSource() {
 	s.deliver(nil, event{"x", "a", "unknown", `"an IBAN"`})
 	s.awaitStatus("in", "open=1")
 	s.change(&nodev1.ChangeDefinitionsRequest{Remove: []string{"in"}})
-	res, err := s.sources.Forget(s.t.Context(), &sourcev1.ForgetRequest{Name: "in", All: true})
+	res, err := s.sources.Forget(s.t.Context(), &sourcev1.ForgetRequest{Name: "in", Tenant: secured.Tenant, All: true})
 	s.must(err)
 	if res.GetForgotten() != 2 {
 		s.t.Errorf("%d problems were forgotten, want 2", res.GetForgotten())

@@ -3,6 +3,7 @@ package sources_test
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -16,23 +17,22 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"writ/actors/account"
 	"writ/actors/client"
 	"writ/cmd/node/node"
-	"writ/cmd/node/nodetest"
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/adminclient"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 	writv1 "writ/proto/writ/v1"
+	"writ/test/helpers/secured"
 )
 
 // rig is a cluster, with an operator who talks to one of its nodes.
 type rig struct {
-	*nodetest.Cluster
+	*secured.Cluster
 	t       *testing.T
 	secrets string
 	running []string
@@ -43,7 +43,7 @@ type rig struct {
 func newRig(t *testing.T, size int) *rig {
 	t.Helper()
 	r := &rig{t: t, secrets: t.TempDir(), running: []string{"n1", "n2", "n3"}[:size]}
-	r.Cluster = nodetest.Start(t, size, account.Kinds, func(cfg *node.Config) {
+	r.Cluster = secured.Start(t, size, account.Kinds, func(cfg *node.Config) {
 		cfg.Secrets, cfg.Window, cfg.Shards = r.secrets, 100*time.Hour, 2
 		cfg.Limits = node.DefaultLimits()
 		cfg.Limits.Entities.Rows = 10 // small batches, so that a kill comes between two of them
@@ -75,7 +75,7 @@ func (r *rig) in(t *testing.T) *rig {
 }
 
 func (r *rig) connect() {
-	conn, err := grpc.NewClient(r.Addresses(r.running[0]).GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy(),
+	conn, err := r.Credentials.Dial(r.Addresses(r.running[0]).GRPC,
 		grpc.WithDefaultServiceConfig(adminclient.Retries)) // like the command line, repeat admin calls during an election
 	r.must(err)
 	r.t.Cleanup(func() { _ = conn.Close() })
@@ -104,6 +104,9 @@ func (r *rig) change(req *nodev1.ChangeDefinitionsRequest) {
 	req.Confirmed = true
 	if req.GetClass() != nodev1.Definition_SINK {
 		req.Class = nodev1.Definition_SOURCE
+	}
+	for name, text := range req.GetSet() {
+		req.Set[name] = r.Credentials.Definition(r.t, req.GetClass(), text)
 	}
 	_, err := r.admin.ChangeDefinitions(r.t.Context(), req)
 	r.must(err)
@@ -210,10 +213,11 @@ func (r *rig) metrics() (all string) {
 }
 
 func (r *rig) request(node, method, path, body string, header http.Header, lose *ackLoss) (status int, answer string, err error) {
-	req, err := http.NewRequestWithContext(r.t.Context(), method, "http://"+r.Addresses(node).HTTP+path, strings.NewReader(body))
+	req, err := http.NewRequestWithContext(r.t.Context(), method, r.Credentials.URL(r.Addresses(node).HTTP+path), strings.NewReader(body))
 	r.must(err)
 	req.Header = header
-	res, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: lose.dial}}).Do(req)
+	transport := &http.Transport{DisableKeepAlives: true, DialContext: lose.dial, DialTLSContext: lose.dialTLS(r.Credentials.TLS())}
+	res, err := (&http.Client{Transport: transport}).Do(req)
 	if err != nil {
 		return 0, "", err
 	}
@@ -235,6 +239,17 @@ func (l *ackLoss) dial(ctx context.Context, network, address string) (net.Conn, 
 		return conn, err
 	}
 	return &lossyConn{Conn: conn, loss: l}, nil
+}
+
+// dialTLS returns a dialer whose connections look for the marker before they encrypt it.
+func (l *ackLoss) dialTLS(config *tls.Config) func(context.Context, string, string) (net.Conn, error) {
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := (&tls.Dialer{Config: config}).DialContext(ctx, network, address)
+		if err != nil || l == nil {
+			return conn, err
+		}
+		return &lossyConn{Conn: conn, loss: l}, nil
+	}
 }
 
 // lossyConn works at either end: the request passes one way, and the answer the other.
