@@ -342,9 +342,9 @@ chaos: chaos-beside chaos-alone ## Inject random faults into real processes unde
 chaos-beside: ## The cases of "make chaos" that run side by side
 	CHAOS_ONLY=beside $(chaos-test)
 
-# These need what the combined test cannot imitate: a kernel, or the binary of another release.
+# These need what the combined test cannot imitate: a kernel, the binary of another release, or changing credentials.
 .PHONY: chaos-quick
-chaos-quick: chaos-cases = ^Test(ReleaseHasNoFaultPoints|KillsInMidRelay|Chaos.*|GRPC.*|Process(Nemesis|FullDisk|Upgrade|UpgradeToNext|Migration|ForcedRecovery))$$
+chaos-quick: chaos-cases = ^Test(ReleaseHasNoFaultPoints|KillsInMidRelay|Chaos.*|GRPC.*|Rotation|Process(Nemesis|FullDisk|Upgrade|UpgradeToNext|Migration|ForcedRecovery))$$
 chaos-quick: ## The cases of "make chaos" that "make ci" runs
 	$(chaos-test)
 

@@ -31,6 +31,7 @@ import (
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/certs"
+	"writ/test/helpers/secured"
 )
 
 // TestRotation secures a cluster that began without any key, and then rotates authority,
@@ -63,6 +64,9 @@ func TestRotation(t *testing.T) {
 		r.change(now)      // remove
 		r.moveClients(now.token, now.ca)
 		r.awaitMetric("n1", "writ_security_half_changed 0")
+		if rounds == 0 {
+			r.wantNoRefusal()
+		}
 		r.wantRefused(old, now)
 	}
 	t.Logf("%d rounds beside %d commands, of which %d attempts were repeated", rounds, r.done.Load()-before, r.retried.Load())
@@ -83,6 +87,9 @@ func TestRotation(t *testing.T) {
 	r.says(0, "OK", "audit", "--wait", "60s")
 	r.says(0, fmt.Sprintf(`"%d"`, r.done.Load()), "read", "--kind", "statement", "--id", "all", "--json")
 }
+
+// operatorPrefix turns the application's token into that of the platform operator.
+const operatorPrefix = "operator-"
 
 // secrets are those of one round.
 type secrets struct {
@@ -151,7 +158,9 @@ func (r *rotation) mount(node, keys string, all ...secrets) {
 	var tokens []string
 	for _, s := range all {
 		files["ca.crt"] += s.ca.Cert
-		tokens = append(tokens, fmt.Sprintf(`%q: {"tenant": "default", "admin": true}`, s.token))
+		tokens = append(tokens,
+			fmt.Sprintf(`%q: {"tenant": "default"}`, s.token), // the data of an open cluster belongs to this tenant
+			fmt.Sprintf(`%q: {"tenant": "ops", "may": ["operate"]}`, operatorPrefix+s.token))
 	}
 	files["tokens.json"] = "{" + strings.Join(tokens, ",") + "}"
 	dir, err := os.MkdirTemp(r.dir, "")
@@ -217,6 +226,15 @@ func (r *rotation) wantNoPlain() {
 	}
 }
 
+// wantNoRefusal requires that no node has refused a call so far, of a client or of another node.
+func (r *rotation) wantNoRefusal() {
+	var refusals secured.Refusals
+	for _, node := range r.cluster.Nodes() {
+		_, _ = io.WriteString(&refusals, r.cluster.Logs(node, 10_000)) // it never fails
+	}
+	r.check("refusals", refusals.Unexpected())
+}
+
 func (r *rotation) wantRefused(old, now secrets) {
 	for _, node := range r.cluster.Nodes() {
 		// A node is told that it has named no cluster.
@@ -248,7 +266,11 @@ func (r *rotation) wantRefused(old, now secrets) {
 }
 
 func (r *rotation) writ(args ...string) Result {
-	res, err := r.cli.Run(within(r.t, 2*time.Minute), append(args, "--addr", r.cluster.Addrs("n1").GRPC, "--token", r.token, "--ca", filepath.Join(r.dir, "ca.crt"))...)
+	token := operatorPrefix + r.token
+	if args[0] == "read" {
+		token = r.token
+	}
+	res, err := r.cli.Run(within(r.t, 2*time.Minute), append(args, "--addr", r.cluster.Addrs("n1").GRPC, "--token", token, "--ca", filepath.Join(r.dir, "ca.crt"))...)
 	must(r.t, err)
 	return res
 }
