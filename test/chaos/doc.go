@@ -18,6 +18,8 @@
 //     accounts (these in test/check, shared with the simulation), the audit holds
 //     and all replicas are equal.
 //
+// TestChaosHosts puts a cluster, its worker and its clients on hosts with DNS, and spoils their network.
+//
 // The kills in mid-relay are those of "writ chaos", which these tests run as a user does.
 //
 // The seed of every random choice is printed. The environment variable
