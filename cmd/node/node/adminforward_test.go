@@ -17,6 +17,7 @@ import (
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -27,12 +28,12 @@ func TestWithoutALeaderSubcommandsSayOfWhat(t *testing.T) {
 }
 
 func testWithoutALeaderSubcommandsSayOfWhat(t *testing.T) {
-	c := newCluster(t, 3, nil)
+	c := newSecuredCluster(t, 3, nil)
 	admin := c.admin() // of n1
 	for _, name := range []string{"n2", "n3"} {
 		noError(t, c.nodes[name].Stop(t.Context()))
 	}
-	alice := &recordv1.Ref{Tenant: "default", Kind: "account", Id: "alice"}
+	alice := &recordv1.Ref{Tenant: secured.Tenant, Kind: "account", Id: "alice"}
 	for name, call := range map[string]struct {
 		do   func(context.Context) error
 		want string
@@ -79,14 +80,14 @@ func testLargestEventIsShownThroughAnyNode(t *testing.T) {
 		c.Emit(entity.To("nobody", "x"), &wrapperspb.StringValue{Value: strings.Repeat("x", int(cmd.GetValue()))})
 		return s, nil
 	})
-	c := newCluster(t, 3, func(cfg *node.Config) { cfg.Kinds = append(account.Kinds(), kind) })
+	c := newSecuredCluster(t, 3, func(cfg *node.Config) { cfg.Kinds = append(account.Kinds(), kind) })
 	const size = 4<<20 - 10
 	if _, err := c.client().Submit(t.Context(), "large", "a", "k", &wrapperspb.Int64Value{Value: size}, client.SubmitOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	lane := &nodev1.LaneName{
-		Source:      &recordv1.Ref{Tenant: "default", Kind: "large", Id: "a"},
-		Destination: &recordv1.Ref{Tenant: "default", Kind: "nobody", Id: "x"},
+		Source:      &recordv1.Ref{Tenant: secured.Tenant, Kind: "large", Id: "a"},
+		Destination: &recordv1.Ref{Tenant: secured.Tenant, Kind: "nobody", Id: "x"},
 	}
 	c.settle()
 	for _, name := range c.names {

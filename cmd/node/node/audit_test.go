@@ -16,8 +16,10 @@ import (
 )
 
 // haunt is a record with applied marks that no source has a row for.
-func haunt(lanes int) *recordv1.Record {
-	ref := func(id string) *recordv1.Ref { return &recordv1.Ref{Tenant: "default", Kind: "actor", Id: id} }
+func (c *testCluster) haunt(lanes int) *recordv1.Record {
+	ref := func(id string) *recordv1.Ref {
+		return &recordv1.Ref{Tenant: c.credentials.Tenant(), Kind: "actor", Id: id}
+	}
 	commit := &recordv1.Commit{
 		Entity:    ref("haunted"),
 		Mutations: []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: &recordv1.Payload{Type: "writ.testing.v1.Sum", Schema: 1}}},
@@ -46,7 +48,7 @@ func TestOrderedAuditFindsEveryPhantom(t *testing.T) {
 func testOrderedAuditFindsEveryPhantom(t *testing.T) {
 	const lanes = 5003
 	c := newCluster(t, 1, func(cfg *node.Config) { cfg.Logger = slog.New(slog.DiscardHandler) })
-	shard := c.propose(entity.Ref{Tenant: "default", Kind: "actor", ID: "haunted"}, haunt(lanes))
+	shard := c.propose(entity.Ref{Tenant: "default", Kind: "actor", ID: "haunted"}, c.haunt(lanes))
 	for range 2 {
 		got := c.orderAudit("haunted")
 		if told := uint64(len(got.GetFindings())) + got.GetUnlisted(); got.GetPhantoms() != lanes || got.GetMarked()["actor"] != lanes || told != lanes {
@@ -70,7 +72,7 @@ func testOrderedAuditFindsEveryPhantom(t *testing.T) {
 func TestAuditAskedAgain(t *testing.T) { virtual.Test(t, testAuditAskedAgain) }
 
 func testAuditAskedAgain(t *testing.T) {
-	c := newCluster(t, 3, nil)
+	c := newSecuredCluster(t, 3, nil)
 	c.settle()
 	admin, last := c.admin(), uint64(0)
 	for range 5 {

@@ -13,6 +13,7 @@ import (
 	"writ/internal/tools/adminclient"
 	recordv1 "writ/proto/writ/record/v1"
 	testingv1 "writ/proto/writ/testing/v1"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -39,7 +40,7 @@ func TestAuditLooksUpOnlyLanesThatDiffer(t *testing.T) {
 
 func testAuditLooksUpOnlyLanesThatDiffer(t *testing.T) {
 	const senders, receivers = 40, 30
-	c := newCluster(t, 3, func(cfg *node.Config) {
+	c := newSecuredCluster(t, 3, func(cfg *node.Config) {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 		cfg.Shards = 3
 		cfg.AuditInterval = time.Hour
@@ -73,8 +74,8 @@ func testAuditLooksUpOnlyLanesThatDiffer(t *testing.T) {
 	}
 	audit(0)
 
-	ref := func(id string) *recordv1.Ref { return &recordv1.Ref{Tenant: "default", Kind: "peer", Id: id} }
-	c.propose(entity.Ref{Tenant: "default", Kind: "peer", ID: "to7"}, &recordv1.Record{Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{
+	ref := func(id string) *recordv1.Ref { return &recordv1.Ref{Tenant: secured.Tenant, Kind: "peer", Id: id} }
+	c.propose(entity.Ref{Tenant: secured.Tenant, Kind: "peer", ID: "to7"}, &recordv1.Record{Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{
 		Entity: ref("to7"), BaseVersion: senders, Applied: []*recordv1.AppliedMark{{Source: ref("from3"), Epoch: 1, LaneSequence: 2}},
 	}}})
 	for _, joinSize := range []int{1 << 20, 1, 400} { // a small join needs several scans

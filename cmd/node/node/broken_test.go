@@ -72,7 +72,7 @@ func TestBrokenStoresShow(t *testing.T) {
 			t.Parallel()
 			change := func(*node.Config) {}
 			at := ports(t, 1)[0] // Prometheus knows it there
-			c := newCluster(t, tt.size, func(cfg *node.Config) {
+			c := newSecuredCluster(t, tt.size, func(cfg *node.Config) {
 				newActing().conf(cfg)
 				if cfg.ID == tt.victim {
 					cfg.HTTP = at
@@ -82,7 +82,7 @@ func TestBrokenStoresShow(t *testing.T) {
 			c.settle()
 			// Its shard has the same leader throughout, if the victim is one of three: a new
 			// one would begin without the findings.
-			haunted := entity.Ref{Tenant: "default", Kind: "order"}
+			haunted := entity.Ref{Tenant: c.credentials.Tenant(), Kind: "order"}
 			for i := 0; ; i++ {
 				haunted.ID = fmt.Sprint("haunted", i)
 				if _, leader := c.leader(haunted.Kind, haunted.ID); leader != tt.victim || tt.size == 1 {

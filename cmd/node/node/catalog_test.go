@@ -20,6 +20,7 @@ import (
 	"writ/cmd/node/node"
 	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -94,7 +95,7 @@ func wantListed(t *testing.T, cl *client.Client, opts client.ListOptions, want .
 func TestCatalogFindsWhatThereIs(t *testing.T) { virtual.Test(t, testCatalogFindsWhatThereIs) }
 
 func testCatalogFindsWhatThereIs(t *testing.T) {
-	c := newCluster(t, 4, withMemos(memo.GetText)) // no node has all shards
+	c := newSecuredCluster(t, 4, withMemos(memo.GetText)) // no node has all shards
 	cl, ids, long := c.client(), memoIDs(120), strings.Repeat("€", 200_000)
 	writeMemos(t, cl, "open", ids...)
 	writeMemos(t, cl, "done & dusted", "m7", "m100")
@@ -131,7 +132,7 @@ func testCatalogFindsWhatThereIs(t *testing.T) {
 	noError(t, err)
 	for _, n := range c.nodes {
 		eventually(t, func(ctx context.Context) (string, error) {
-			return webCall{"GET /v1/memo:count?stale=true", "", "", 200, `"count":120,"age_seconds":0.`}.try(ctx, n.Addresses().HTTP)
+			return webCall{"GET /v1/memo:count?stale=true", "", "", 200, `"count":120,"age_seconds":0.`}.tryAsReader(ctx, c.credentials, n.Addresses().HTTP)
 		})
 	}
 	for _, call := range []webCall{
@@ -151,7 +152,9 @@ func testCatalogFindsWhatThereIs(t *testing.T) {
 		{"GET /v1/memo:watch?cursor=" + page.Next, "", "", 400, "another stream"},
 		{"GET /v1/mome", "", "", 404, "registered: memo"},
 	} {
-		eventually(t, func(ctx context.Context) (string, error) { return call.try(ctx, c.nodes["n1"].Addresses().HTTP) }) // leaders still move
+		eventually(t, func(ctx context.Context) (string, error) {
+			return call.tryAsReader(ctx, c.credentials, c.nodes["n1"].Addresses().HTTP)
+		}) // leaders still move
 	}
 }
 
@@ -210,7 +213,7 @@ func testCatalogFollowsTheProgram(t *testing.T) {
 func TestCatalogStreamResumes(t *testing.T) { virtual.Test(t, testCatalogStreamResumes) }
 
 func testCatalogStreamResumes(t *testing.T) {
-	c, ids := newCluster(t, 3, withMemos(nil)), memoIDs(40)
+	c, ids := newSecuredCluster(t, 3, withMemos(nil)), memoIDs(40)
 	cl := c.client()
 	writeMemos(t, cl, "0", ids...)
 	seen, versions, cursor := map[string]string{}, map[string]uint64{}, ""
@@ -266,9 +269,9 @@ func testCatalogStreamResumes(t *testing.T) {
 		t.Errorf("after a restart of all nodes came %v", deleted)
 	}
 
-	req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+c.nodes["n2"].Addresses().HTTP+"/v1/memo:watch", nil)
+	req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, c.url("n2", "/v1/memo:watch"), nil)
 	req.Header.Set("Last-Event-ID", cursor)
-	res, err := http.DefaultClient.Do(req)
+	res, err := c.credentials.HTTP(secured.Read).Do(req)
 	noError(t, err)
 	defer res.Body.Close()
 	lines := bufio.NewScanner(res.Body)
@@ -283,7 +286,7 @@ func testCatalogStreamResumes(t *testing.T) {
 	c.stop()
 	comes("event: end")
 
-	for _, err := range client.Watch(t.Context(), newCluster(t, 1, withMemos(nil)).client(), memos, client.WatchOptions{Cursor: cursor}) {
+	for _, err := range client.Watch(t.Context(), newClusterWith(t, c.credentials, 1, withMemos(nil)).client(), memos, client.WatchOptions{Cursor: cursor}) {
 		if reasonOf(err) != client.ReasonExpired {
 			t.Fatalf("the cursor of another cluster: %v", err)
 		}

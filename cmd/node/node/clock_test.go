@@ -104,7 +104,7 @@ func TestCorrectedClockShortensNoDelay(t *testing.T) {
 			})
 			wrong := &clocks{}
 			wrong.set(map[string]time.Duration{"n1": -time.Hour, "n2": -time.Hour, "n3": -time.Hour})
-			c := newCluster(t, size, func(cfg *node.Config) {
+			c := newSecuredCluster(t, size, func(cfg *node.Config) {
 				cfg.Kinds, cfg.Clock, cfg.ClockStepHold, cfg.Shards = []entity.Definer{order}, wrong.of(cfg.ID), time.Minute, 1
 			})
 			cl := c.client()
@@ -152,7 +152,7 @@ func newPayerCluster(t *testing.T, size int, wrong *clocks) *testCluster {
 		c.Emit(entity.To("edge", "a"), cmd)
 		return s, nil
 	})
-	return newCluster(t, size, func(cfg *node.Config) {
+	return newSecuredCluster(t, size, func(cfg *node.Config) {
 		cfg.Kinds, cfg.Clock, cfg.ClockStepHold, cfg.Shards = []entity.Definer{payer}, wrong.of(cfg.ID), time.Minute, 1
 	})
 }

@@ -17,11 +17,13 @@ import (
 	"writ/actors/entity"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
+	"writ/internal/base/shardmap"
 	"writ/internal/base/util/wait"
+	"writ/internal/tools/adminclient"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
-	"writ/test/helpers/virtual"
+	"writ/test/helpers/secured"
 )
 
 // testCluster runs real nodes in this process, each with its own ports and
@@ -33,11 +35,25 @@ type testCluster struct {
 	nodes map[string]*node.Node
 	join  []string
 	conf  func(*node.Config)
+	// credentials is nil in an open cluster.
+	credentials *secured.Credentials
 }
 
+// newCluster starts an open cluster. A test of several nodes normally uses newSecuredCluster.
 func newCluster(t *testing.T, size int, conf func(*node.Config)) *testCluster {
 	t.Helper()
-	c := &testCluster{t: t, dir: t.TempDir(), nodes: map[string]*node.Node{}, conf: conf}
+	return newClusterWith(t, nil, size, conf)
+}
+
+// newSecuredCluster starts a cluster that has TLS and tokens if it has several nodes.
+func newSecuredCluster(t *testing.T, size int, conf func(*node.Config)) *testCluster {
+	t.Helper()
+	return newClusterWith(t, secured.IfSeveral(t, size), size, conf)
+}
+
+func newClusterWith(t *testing.T, credentials *secured.Credentials, size int, conf func(*node.Config)) *testCluster {
+	t.Helper()
+	c := &testCluster{t: t, dir: t.TempDir(), nodes: map[string]*node.Node{}, conf: conf, credentials: credentials}
 	for i := range size {
 		c.names = append(c.names, fmt.Sprintf("n%d", i+1))
 	}
@@ -55,6 +71,7 @@ func (c *testCluster) config(name string) node.Config {
 	if c.conf != nil {
 		c.conf(&cfg)
 	}
+	c.credentials.Configure(&cfg)
 	return cfg
 }
 
@@ -137,7 +154,7 @@ func (c *testCluster) addresses() []string {
 
 func (c *testCluster) client() *client.Client {
 	c.t.Helper()
-	cl, err := client.New(client.Config{Addresses: c.addresses()})
+	cl, err := client.New(c.credentials.Client(c.addresses()...))
 	noError(c.t, err)
 	c.t.Cleanup(func() { _ = cl.Close() })
 	return cl
@@ -150,29 +167,37 @@ func (c *testCluster) admin() nodev1.AdminServiceClient {
 
 func (c *testCluster) adminOf(name string) nodev1.AdminServiceClient {
 	c.t.Helper()
-	conn, err := virtual.DialGRPC(c.nodes[name].Addresses().GRPC)
+	conn, err := c.credentials.Dial(c.nodes[name].Addresses().GRPC)
 	noError(c.t, err)
 	c.t.Cleanup(func() { _ = conn.Close() })
 	return nodev1.NewAdminServiceClient(conn)
 }
 
 // shardOf returns the shard of an entity, in a cluster that has four.
-func shardOf(kind, id string) uint32 {
-	return sharding.Locate(4, entity.Ref{Tenant: "default", Kind: kind, ID: id})
+func (c *testCluster) shardOf(kind, id string) uint32 {
+	return sharding.Locate(4, entity.Ref{Tenant: c.credentials.Tenant(), Kind: kind, ID: id})
 }
 
 // leader is who leads the shard of an entity.
 func (c *testCluster) leader(kind, id string) (shard uint32, leader string) {
 	c.t.Helper()
-	shard = shardOf(kind, id)
-	status := eventually(c.t, func(ctx context.Context) (*nodev1.StatusResponse, error) {
-		st, err := c.admin().Status(ctx, &nodev1.StatusRequest{})
-		if err == nil && st.GetShards()[shard].GetLeader() == "" {
-			err = fmt.Errorf("shard %d has no leader", shard)
+	admin := c.admin()
+	leader = eventually(c.t, func(ctx context.Context) (string, error) {
+		st, err := admin.Status(ctx, &nodev1.StatusRequest{})
+		if err != nil {
+			return "", err
 		}
-		return st, err
+		shards, err := shardmap.Of(st.GetMeta())
+		if err != nil {
+			return "", err
+		}
+		shard = shards.Locate(entity.Ref{Tenant: c.credentials.Tenant(), Kind: kind, ID: id})
+		if leader := adminclient.ShardOf(st, shard).GetLeader(); leader != "" {
+			return leader, nil
+		}
+		return "", fmt.Errorf("shard %d has no leader", shard)
 	})
-	return shard, status.GetShards()[shard].GetLeader()
+	return shard, leader
 }
 
 // content is a shard's content in numbers and hash.

@@ -16,7 +16,7 @@ func TestInitialNodeOnANewDiskNeedsNoRetryHorizon(t *testing.T) {
 }
 
 func testInitialNodeOnANewDiskNeedsNoRetryHorizon(t *testing.T) {
-	c := newCluster(t, 3, func(cfg *node.Config) { cfg.Window, cfg.RetryHorizon = 30*time.Second, 10*time.Second })
+	c := newSecuredCluster(t, 3, func(cfg *node.Config) { cfg.Window, cfg.RetryHorizon = 30*time.Second, 10*time.Second })
 	c.settle()
 	c.stopNodes("n1")
 	noError(t, os.RemoveAll(c.config("n1").Dir))

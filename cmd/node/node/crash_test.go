@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"writ/actors/account"
@@ -29,6 +28,7 @@ import (
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
+	"writ/test/helpers/secured"
 )
 
 // What ends a node's process: handlers that call os.Exit, run in real processes
@@ -99,6 +99,8 @@ func serve(dir string, addr []string) error {
 		ID: own.ID, Dir: dir, Cluster: own.Cluster, InitialNodes: own.InitialNodes, Join: own.Join,
 		GRPC: own.GRPC, HTTP: own.HTTP, Gossip: own.Gossip, Raft: own.Raft,
 		Shards: 2, Kinds: append(account.Kinds(), deadly()), Logger: slog.New(slog.NewTextHandler(os.Stderr, nil)),
+		TLS:    node.TLSConfig{Cert: os.Getenv("WRIT_TLS_CERT"), Key: os.Getenv("WRIT_TLS_KEY"), CA: os.Getenv("WRIT_TLS_CA")},
+		Tokens: os.Getenv("WRIT_TOKENS"), GossipKeyFile: os.Getenv("WRIT_GOSSIP_KEY_FILE"),
 	})
 	if err != nil {
 		return err
@@ -117,11 +119,13 @@ type supervised struct {
 	dir    string
 	addr   []string
 	deaths atomic.Int64
+	// credentials is nil for a single node.
+	credentials *secured.Credentials
 }
 
 func supervise(t *testing.T, nodes int) *supervised {
 	t.Helper()
-	s := &supervised{t: t, dir: t.TempDir(), addr: ports(t, 4*nodes)}
+	s := &supervised{t: t, dir: t.TempDir(), addr: ports(t, 4*nodes), credentials: secured.IfSeveral(t, nodes)}
 	for i := range nodes {
 		s.start(fmt.Sprint("n", i+1))
 	}
@@ -131,9 +135,11 @@ func supervise(t *testing.T, nodes int) *supervised {
 func (s *supervised) start(name string) {
 	t := s.t
 	t.Helper()
+	logs := t.TempDir()
+	s.credentials.CheckLogs(t, logs)
 	command := process.Command{
-		Args: os.Args[:1], Log: filepath.Join(t.TempDir(), "log"),
-		Env: []string{dirVariable + "=" + filepath.Join(s.dir, name), addrVariable + "=" + strings.Join(s.addr, ",")},
+		Args: os.Args[:1], Log: filepath.Join(logs, name+".log"),
+		Env: append(s.credentials.NodeEnv(), dirVariable+"="+filepath.Join(s.dir, name), addrVariable+"="+strings.Join(s.addr, ",")),
 	}
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -193,7 +199,7 @@ func (s *supervised) repair() {
 
 func (s *supervised) client() *client.Client {
 	s.t.Helper()
-	cl, err := client.New(client.Config{Addresses: s.grpc()})
+	cl, err := client.New(s.credentials.Client(s.grpc()...))
 	noError(s.t, err)
 	s.t.Cleanup(func() { _ = cl.Close() })
 	return cl
@@ -383,7 +389,7 @@ func (s *supervised) version(ctx context.Context, cl *client.Client, id string, 
 // admin is the way of operators to a node.
 func (s *supervised) admin(i int) nodev1.AdminServiceClient {
 	s.t.Helper()
-	conn, err := grpc.NewClient(s.grpc()[i], grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := s.credentials.Dial(s.grpc()[i])
 	noError(s.t, err)
 	s.t.Cleanup(func() { _ = conn.Close() })
 	return nodev1.NewAdminServiceClient(conn)

@@ -15,7 +15,7 @@ func TestContractIsKnownBeforeTheFirstCall(t *testing.T) {
 }
 
 func testContractIsKnownBeforeTheFirstCall(t *testing.T) {
-	c := newCluster(t, 3, nil)
+	c := newSecuredCluster(t, 3, nil)
 	for _, name := range c.names {
 		eventually(t, func(context.Context) (any, error) {
 			if !c.nodes[name].Current() {

@@ -58,7 +58,7 @@ func TestNodeExitsWhenItsDirectoryIsDeleted(t *testing.T) {
 }
 
 func testNodeExitsWhenItsDirectoryIsDeleted(t *testing.T) {
-	c := newCluster(t, 3, nil)
+	c := newSecuredCluster(t, 3, nil)
 	noError(t, os.Rename(filepath.Join(c.dir, "n2"), filepath.Join(c.dir, "away")))
 	awaitFailure(t, c.nodes["n2"], "was deleted or moved")
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)

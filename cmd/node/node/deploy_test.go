@@ -104,7 +104,7 @@ func TestPrometheusFiresAnAlert(t *testing.T) {
 	if err != nil {
 		t.Skip("SKIP prometheus: it is not installed (Debian: prometheus)")
 	}
-	c := newCluster(t, 3, nil)
+	c := newSecuredCluster(t, 3, nil)
 	watched := c.watchAlerts(prometheus)
 	eventually(t, func(ctx context.Context) (string, error) {
 		text, err := get(ctx, watched.url+"/api/v1/query?query=sum(writ_shard_leads)")
@@ -214,6 +214,9 @@ func (c *testCluster) watchAlerts(program string) *alerts {
 	config := filepath.Join(t.TempDir(), "prometheus.yml")
 	text := fmt.Sprintf("global: {scrape_interval: 1s, evaluation_interval: 1s}\nrule_files: [%q]\nscrape_configs:\n  - job_name: writ\n    static_configs: [{targets: [%s]}]\n",
 		rules, strings.Join(targets, ", "))
+	if c.credentials != nil {
+		text += fmt.Sprintf("    scheme: https\n    tls_config: {ca_file: %q}\n", c.credentials.CA())
+	}
 	noError(t, os.WriteFile(config, []byte(text), 0o600))
 	addr := ports(t, 1)[0]
 	processtest.Start(t, process.Command{Args: []string{program, "--config.file=" + config, "--storage.tsdb.path=" + t.TempDir(), "--web.listen-address=" + addr, "--log.level=warn"}})

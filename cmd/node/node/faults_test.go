@@ -19,6 +19,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -26,7 +27,7 @@ import (
 func (c *testCluster) arm(point fault.Name, action fault.Action) {
 	c.t.Helper()
 	form := url.Values{"point": {string(point)}, "action": {string(action)}}
-	res, err := http.PostForm("http://"+c.nodes["n1"].Addresses().HTTP+"/debug/fault", form)
+	res, err := c.credentials.HTTP(secured.Operate).PostForm(c.url("n1", "/debug/fault"), form)
 	noError(c.t, err)
 	defer res.Body.Close()
 	if res.StatusCode != http.StatusOK {
@@ -42,12 +43,12 @@ func TestFaultLostConfirmationIsOneTrace(t *testing.T) {
 
 func testFaultLostConfirmationIsOneTrace(t *testing.T) {
 	col := newCollector(t)
-	c := newCluster(t, 3, col.conf)
+	c := newSecuredCluster(t, 3, col.conf)
 	c.settle()
 	cl := writv1.NewEntityServiceClient(c.dial("n1"))
 	c.traced(col, func(r *trial) {
-		payer := accountApart(r.name("payer"))
-		receiver := accountApart(r.name("receiver"), payer)
+		payer := c.accountApart(r.name("payer"))
+		receiver := c.accountApart(r.name("receiver"), payer)
 		c.openAccount(payer) // nothing is on its way when the point is armed
 		c.arm(fault.AfterSend, fault.Error)
 		req := command(t, "account", payer, "k", &accountv1.Transfer{To: receiver, AmountMinor: 7, Currency: "EUR"})

@@ -17,6 +17,7 @@ import (
 	"writ/actors/entity"
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -27,9 +28,9 @@ func TestForgivenEverywhere(t *testing.T) { virtual.Test(t, testForgivenEverywhe
 
 func testForgivenEverywhere(t *testing.T) {
 	query := &wrapperspb.StringValue{Value: "dashboard"}
-	what := fmt.Sprintf(`query google.protobuf.StringValue %x of "default"/deadly/"e"`, entity.Fingerprint(query))
+	what := fmt.Sprintf(`query google.protobuf.StringValue %x of %q/deadly/"e"`, entity.Fingerprint(query), secured.Tenant)
 	killed := map[string]bool{"n1": true, "n2": true} // each once, a day's trouble
-	c := newCluster(t, 3, func(cfg *node.Config) {
+	c := newSecuredCluster(t, 3, func(cfg *node.Config) {
 		cfg.Kinds = append(cfg.Kinds, deadly())
 		file := filepath.Join(cfg.Dir, "crashes.json")
 		if _, err := os.Stat(file); err == nil || !killed[cfg.ID] {

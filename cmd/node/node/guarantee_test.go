@@ -81,7 +81,7 @@ func (c *testCluster) awaitPrecondition(name, precondition string, met bool) *wr
 func TestGuaranteeStatesFiveClauses(t *testing.T) { virtual.Test(t, testGuaranteeStatesFiveClauses) }
 
 func testGuaranteeStatesFiveClauses(t *testing.T) {
-	c := newCluster(t, 3, func(cfg *node.Config) { newActing().conf(cfg); cfg.AuditInterval = 100 * time.Millisecond })
+	c := newSecuredCluster(t, 3, func(cfg *node.Config) { newActing().conf(cfg); cfg.AuditInterval = 100 * time.Millisecond })
 	if _, err := c.client().Submit(t.Context(), "account", "a", "k", eur(1), clientOptions()); err != nil {
 		t.Fatal(err)
 	}
@@ -115,7 +115,7 @@ func testGuaranteeStatesFiveClauses(t *testing.T) {
 func TestBrokenPreconditionsShow(t *testing.T) { virtual.Test(t, testBrokenPreconditionsShow) }
 
 func testBrokenPreconditionsShow(t *testing.T) {
-	c := newCluster(t, 3, func(cfg *node.Config) {
+	c := newSecuredCluster(t, 3, func(cfg *node.Config) {
 		newActing().conf(cfg)
 		cfg.AuditInterval = 100 * time.Millisecond
 		if cfg.ID == "n1" {
@@ -185,8 +185,8 @@ func testBrokenPreconditionsShow(t *testing.T) {
 // storage or code would, and waits until it is counted and listed.
 func (c *testCluster) phantom() {
 	c.t.Helper()
-	destination := entity.Ref{Tenant: "default", Kind: "actor", ID: "haunted"}
-	shard := c.propose(destination, haunt(1))
+	destination := entity.Ref{Tenant: c.credentials.Tenant(), Kind: "actor", ID: "haunted"}
+	shard := c.propose(destination, c.haunt(1))
 	eventually(c.t, func(ctx context.Context) (string, error) {
 		_, leader := c.leader(destination.Kind, destination.ID)
 		c.nodes[leader].Recount(ctx)

@@ -17,7 +17,7 @@ import (
 func TestIdleClusterWritesNothing(t *testing.T) { virtual.Test(t, testIdleClusterWritesNothing) }
 
 func testIdleClusterWritesNothing(t *testing.T) {
-	c := newCluster(t, 3, nil)
+	c := newSecuredCluster(t, 3, nil)
 	c.settle()
 	cl := c.client()
 	for i := range 20 {

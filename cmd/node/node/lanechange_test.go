@@ -26,7 +26,7 @@ func testLaneChangesMustFitTheLane(t *testing.T) {
 		noError(t, err)
 	}
 	eventually(t, func(ctx context.Context) (*nodev1.LaneInfo, error) {
-		stream, err := admin.ListLanes(ctx, &nodev1.ListLanesRequest{Shard: shardOf("actor", "parked"), ParkedOnly: true})
+		stream, err := admin.ListLanes(ctx, &nodev1.ListLanesRequest{Shard: c.shardOf("actor", "parked"), ParkedOnly: true})
 		noError(t, err)
 		return stream.Recv()
 	})

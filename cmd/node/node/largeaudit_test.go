@@ -62,7 +62,7 @@ func testLargeShardIsAuditedWithoutRecounts(t *testing.T) {
 	<-time.After(time.Minute)
 	expect("after the start", 0)
 
-	noError(t, c.nodes["n1"].Propose(t.Context(), 0, haunt(1)))
+	noError(t, c.nodes["n1"].Propose(t.Context(), 0, c.haunt(1)))
 	eventually(t, func(context.Context) (bool, error) {
 		if metric(`writ_audit_findings{finding="phantom"}`) != 1 {
 			return false, fmt.Errorf("after %v lanes, the phantom is not found", metric("writ_audit_lanes_checked_total"))

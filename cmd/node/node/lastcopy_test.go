@@ -13,7 +13,7 @@ import (
 func TestLastCopyDoesNotLookEmpty(t *testing.T) { virtual.Test(t, testLastCopyDoesNotLookEmpty) }
 
 func testLastCopyDoesNotLookEmpty(t *testing.T) {
-	c := newCluster(t, 3, nil)
+	c := newSecuredCluster(t, 3, nil)
 	c.settle()
 	c.stopNodes("n1", "n2", "n3")
 	c.join = nil

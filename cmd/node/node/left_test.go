@@ -20,7 +20,7 @@ import (
 func TestFindingsLeaveWithTheShard(t *testing.T) { virtual.Test(t, testFindingsLeaveWithTheShard) }
 
 func testFindingsLeaveWithTheShard(t *testing.T) {
-	c := newCluster(t, 4, func(cfg *node.Config) {
+	c := newSecuredCluster(t, 4, func(cfg *node.Config) {
 		cfg.AuditInterval = time.Hour // no round by itself, but for one soon after a leadership begins
 		cfg.Shards = 1                // of more, the planner moves some by itself
 	})
@@ -38,7 +38,7 @@ func testFindingsLeaveWithTheShard(t *testing.T) {
 
 	n := c.nodes[from]
 	eventually(t, func(ctx context.Context) (any, error) { // a leader is known before it accepts proposals
-		err := n.Propose(ctx, shard, haunt(1))
+		err := n.Propose(ctx, shard, c.haunt(1))
 		if entity.ReasonOf(err) == entity.OutcomeUnknown {
 			return nil, nil // the finding is awaited below
 		}

@@ -68,7 +68,7 @@ func TestNodeWithADamagedLogIsFilledByTheOthers(t *testing.T) {
 }
 
 func testNodeWithADamagedLogIsFilledByTheOthers(t *testing.T) {
-	c := newCluster(t, 3, nil)
+	c := newSecuredCluster(t, 3, nil)
 	cl := c.client()
 	for i := range 40 {
 		if _, err := cl.Submit(t.Context(), "account", fmt.Sprintf("a%d", i), "k", eur(7), client.SubmitOptions{}); err != nil {

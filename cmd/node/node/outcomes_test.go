@@ -27,7 +27,7 @@ import (
 // dial is a plain gRPC connection, without the retries of package client.
 func (c *testCluster) dial(name string) *grpc.ClientConn {
 	c.t.Helper()
-	conn, err := virtual.DialGRPC(c.nodes[name].Addresses().GRPC,
+	conn, err := c.credentials.Dial(c.nodes[name].Addresses().GRPC,
 		grpc.WithDisableRetry(), grpc.WithDefaultCallOptions(grpc.MaxCallSendMsgSize(64<<20)))
 	noError(c.t, err)
 	c.t.Cleanup(func() { _ = conn.Close() })
@@ -248,7 +248,7 @@ func TestQuorumLost(t *testing.T) { virtual.Test(t, testQuorumLost) }
 
 func testQuorumLost(t *testing.T) {
 	acts := newActing()
-	c := newCluster(t, 3, acts.conf)
+	c := newSecuredCluster(t, 3, acts.conf)
 	cl := writv1.NewEntityServiceClient(c.dial("n1"))
 	c.stopNodes("n2", "n3")
 	// Without a quorum: unknown if the record was proposed under a leadership that then

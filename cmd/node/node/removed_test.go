@@ -18,7 +18,7 @@ func TestRemovedNodeSaysThatItIsRemoved(t *testing.T) {
 }
 
 func testRemovedNodeSaysThatItIsRemoved(t *testing.T) {
-	c := newCluster(t, 4, nil)
+	c := newSecuredCluster(t, 4, nil)
 	admin := c.admin()
 	eventually(t, func(ctx context.Context) (*nodev1.SetNodeStateResponse, error) {
 		return admin.SetNodeState(ctx, &nodev1.SetNodeStateRequest{Node: "n4", State: nodev1.NodeEntry_REMOVED})

@@ -16,6 +16,7 @@ import (
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -24,9 +25,9 @@ import (
 func TestRefusalNamesTheLeader(t *testing.T) { virtual.Test(t, testRefusalNamesTheLeader) }
 
 func testRefusalNamesTheLeader(t *testing.T) {
-	c := newCluster(t, 3, nil)
+	c := newSecuredCluster(t, 3, nil)
 	c.settle()
-	ref := entity.Ref{Tenant: "default", Kind: "account", ID: "a"}
+	ref := entity.Ref{Tenant: secured.Tenant, Kind: "account", ID: "a"}
 	st, err := c.admin().Status(t.Context(), &nodev1.StatusRequest{})
 	noError(t, err)
 	eventually(t, func(ctx context.Context) (any, error) {
@@ -39,7 +40,10 @@ func testRefusalNamesTheLeader(t *testing.T) {
 			ClusterId: st.GetClusterId(), Shard: shard, Tenant: ref.Tenant,
 			Call: &nodev1.ForwardRequest_Read{Read: &writv1.ReadRequest{Entity: &writv1.EntityRef{Kind: ref.Kind, Id: ref.ID}}},
 		}
-		_, err := nodev1.NewNodeServiceClient(c.dial(follower)).Forward(ctx, read)
+		conn, err := c.credentials.DialAsNode(c.nodes[follower].Addresses().GRPC)
+		noError(t, err)
+		defer func() { _ = conn.Close() }()
+		_, err = nodev1.NewNodeServiceClient(conn).Forward(ctx, read)
 		for _, detail := range status.Convert(err).Details() {
 			if info, ok := detail.(*errdetails.ErrorInfo); ok && info.GetReason() == string(entity.NotExecuted) && info.GetMetadata()["leader"] == leader {
 				return nil, nil
@@ -54,7 +58,7 @@ func testRefusalNamesTheLeader(t *testing.T) {
 func TestReplicaMovedAwayIsForgotten(t *testing.T) { virtual.Test(t, testReplicaMovedAwayIsForgotten) }
 
 func testReplicaMovedAwayIsForgotten(t *testing.T) {
-	c := newCluster(t, 4, func(cfg *node.Config) { cfg.Shards = 1 }) // of more, the planner moves some by itself
+	c := newSecuredCluster(t, 4, func(cfg *node.Config) { cfg.Shards = 1 }) // of more, the planner moves some by itself
 	c.settle()
 	const shard = 0
 	st, err := c.admin().Status(t.Context(), &nodev1.StatusRequest{})

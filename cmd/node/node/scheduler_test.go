@@ -20,7 +20,7 @@ func TestOnlyClientsMakeANodeBusy(t *testing.T) { virtual.Test(t, testOnlyClient
 
 func testOnlyClientsMakeANodeBusy(t *testing.T) {
 	const entities = 300
-	c := newCluster(t, 3, func(cfg *node.Config) {
+	c := newSecuredCluster(t, 3, func(cfg *node.Config) {
 		cfg.Shards = 2
 		k := entity.NewKind[*testingv1.Sum]("diary")
 		entries := entity.NewJournal[*testingv1.Touch](entity.Name[*testingv1.Sum]("diary"), "entries")

@@ -76,7 +76,7 @@ func TestNodeWithASaturatedLink(t *testing.T) {
 		virtual.Run(t, name, func(t *testing.T) {
 			network := &narrowNetwork{Network: virtual.NewNetwork()}
 			socket.Replace(network)
-			c := newCluster(t, 3, func(cfg *node.Config) { cfg.KeepLeadingWhenSlow, cfg.Shards = keeps, 3 })
+			c := newSecuredCluster(t, 3, func(cfg *node.Config) { cfg.KeepLeadingWhenSlow, cfg.Shards = keeps, 3 })
 			c.settle()
 			cl, admin := c.client(), c.admin()
 			status := func() *nodev1.StatusResponse {
@@ -123,7 +123,7 @@ func TestNodeWithASaturatedLink(t *testing.T) {
 
 func TestRoutineChangesKeepNodesReady(t *testing.T) {
 	virtual.Test(t, func(t *testing.T) {
-		c := newCluster(t, 4, func(cfg *node.Config) { cfg.Shards = 2 })
+		c := newSecuredCluster(t, 4, func(cfg *node.Config) { cfg.Shards = 2 })
 		c.settle()
 		c.awaitReady()
 		c.stayReady(time.Millisecond)

@@ -17,6 +17,7 @@ import (
 
 func (c *testCluster) setDefinition(class nodev1.Definition_Class, text string) {
 	c.t.Helper()
+	text = c.credentials.Definition(c.t, class, text)
 	_, err := c.admin().ChangeDefinitions(c.t.Context(), &nodev1.ChangeDefinitionsRequest{Class: class, Set: map[string]string{"edge": text}})
 	noError(c.t, err)
 }

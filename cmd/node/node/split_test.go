@@ -23,6 +23,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -72,7 +73,7 @@ func (c *testCluster) auditSplit(meta *nodev1.MetaState) {
 func TestRoutesCoverSplitShards(t *testing.T) { virtual.Test(t, testRoutesCoverSplitShards) }
 
 func testRoutesCoverSplitShards(t *testing.T) {
-	c := newCluster(t, 3, func(cfg *node.Config) { cfg.Shards = 2 })
+	c := newSecuredCluster(t, 3, func(cfg *node.Config) { cfg.Shards = 2 })
 	c.splitTo(3)
 	shards, err := shardmap.Of(c.awaitShards(3))
 	noError(t, err)
@@ -95,7 +96,7 @@ func testRoutesCoverSplitShards(t *testing.T) {
 			return nil, fmt.Errorf("the routes are %q, want four that name three nodes", leaders)
 		}
 		for i := range 100 {
-			ref := entity.Ref{Tenant: "default", Kind: "account", ID: fmt.Sprint(i)}
+			ref := entity.Ref{Tenant: secured.Tenant, Kind: "account", ID: fmt.Sprint(i)}
 			at, _ := shards.Index(shards.Locate(ref))
 			if got, want := leaders[sharding.Locate(uint32(len(leaders)), ref)], st.GetShards()[at].GetLeader(); got != want {
 				return nil, fmt.Errorf("%v is routed to %s, and led by %s", ref, got, want)
@@ -146,7 +147,7 @@ func testSplitWaitsForSinkCalls(t *testing.T) {
 func TestShardsSplitForANewNode(t *testing.T) { virtual.Test(t, testShardsSplitForANewNode) }
 
 func testShardsSplitForANewNode(t *testing.T) {
-	c := newCluster(t, 3, func(cfg *node.Config) { cfg.Shards, cfg.InitialNodes = 3, []string{"n1", "n2", "n3"} })
+	c := newSecuredCluster(t, 3, func(cfg *node.Config) { cfg.Shards, cfg.InitialNodes = 3, []string{"n1", "n2", "n3"} })
 	c.orderSplit(&nodev1.SplitRequest{Order: &nodev1.SplitRequest_Auto{Auto: &nodev1.AutoSplitChange{
 		Enabled: new(true), ShardsPerNode: new(uint32(1)), MinBytes: new(int64(0)),
 	}}})

@@ -17,6 +17,7 @@ import (
 	"writ/actors/entity"
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -62,7 +63,7 @@ func testTimersAreListed(t *testing.T) {
 		c.SetTimer("later", entity.Timer{After: time.Hour, Every: time.Minute, Event: &wrapperspb.StringValue{Value: "x"}, To: entity.To("alarm", "0")})
 		return s, nil
 	})
-	c := newCluster(t, 3, func(cfg *node.Config) { cfg.Kinds = append(k.kinds(), failing) })
+	c := newSecuredCluster(t, 3, func(cfg *node.Config) { cfg.Kinds = append(k.kinds(), failing) })
 	cl := c.client()
 	for i := range 3 {
 		cmd := &wrapperspb.StringValue{Value: fmt.Sprint("set ", time.Duration(1+i)*time.Hour)}
@@ -113,11 +114,11 @@ func testTimersAreListed(t *testing.T) {
 			"by time":    {&nodev1.ListTimersRequest{}, 31},
 			"kind":       {&nodev1.ListTimersRequest{Kind: "alarm"}, 30},
 			"rare kind":  {&nodev1.ListTimersRequest{Kind: "failing", WithoutSagas: true}, 1},
-			"own tenant": {&nodev1.ListTimersRequest{Tenant: "default", WithoutSagas: true}, 31},
+			"own tenant": {&nodev1.ListTimersRequest{Tenant: secured.Tenant, WithoutSagas: true}, 31},
 			"tenant":     {&nodev1.ListTimersRequest{Tenant: "other"}, 0},
-			"entity":     {&nodev1.ListTimersRequest{Tenant: "default", Kind: "failing", Id: "f"}, 2},
+			"entity":     {&nodev1.ListTimersRequest{Tenant: secured.Tenant, Kind: "failing", Id: "f"}, 2},
 			"late":       {&nodev1.ListTimersRequest{LateOnly: true}, 0}, // parked: it waits for no time
-			"its late":   {&nodev1.ListTimersRequest{Tenant: "default", Kind: "failing", Id: "f", LateOnly: true}, 1},
+			"its late":   {&nodev1.ListTimersRequest{Tenant: secured.Tenant, Kind: "failing", Id: "f", LateOnly: true}, 1},
 			"not parked": {&nodev1.ListTimersRequest{Kind: "alarm", ParkedOnly: true}, 0},
 		} {
 			found := list(tt.req)

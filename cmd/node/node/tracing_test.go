@@ -208,10 +208,10 @@ func within(ctx context.Context, trace, flags string) context.Context {
 }
 
 // accountApart is the id of an account in another shard than those given.
-func accountApart(prefix string, others ...string) string {
+func (c *testCluster) accountApart(prefix string, others ...string) string {
 	for i := 0; ; i++ {
 		id := fmt.Sprint(prefix, "-", i)
-		if !slices.ContainsFunc(others, func(other string) bool { return shardOf("account", other) == shardOf("account", id) }) {
+		if !slices.ContainsFunc(others, func(other string) bool { return c.shardOf("account", other) == c.shardOf("account", id) }) {
 			return id
 		}
 	}
@@ -234,7 +234,7 @@ func TestOneTrace(t *testing.T) { virtual.Test(t, testOneTrace) }
 
 func testOneTrace(t *testing.T) {
 	col := newCollector(t)
-	c := newCluster(t, 3, col.conf)
+	c := newSecuredCluster(t, 3, col.conf)
 	c.settle()
 	c.openAccount("first")
 	if spans := col.find("", "writ.submit", nil); len(spans) > 0 && spans[0].parent != "" {
@@ -247,8 +247,8 @@ func testOneTrace(t *testing.T) {
 func (c *testCluster) transfer(r *trial) {
 	t := c.t
 	t.Helper()
-	payer := accountApart(r.name("payer"))
-	receiver := accountApart(r.name("receiver"), payer)
+	payer := c.accountApart(r.name("payer"))
+	receiver := c.accountApart(r.name("receiver"), payer)
 	c.openAccount(payer)
 	cl := writv1.NewEntityServiceClient(c.dial("n2"))
 	req := command(t, "account", payer, "k", &accountv1.Transfer{To: receiver, AmountMinor: 7, Currency: "EUR"})
@@ -321,7 +321,7 @@ func (c *testCluster) inspect(kind, id, key string) *nodev1.InspectResponse {
 	c.t.Helper()
 	admin := c.admin()
 	return eventually(c.t, func(ctx context.Context) (*nodev1.InspectResponse, error) {
-		return admin.Inspect(ctx, &nodev1.InspectRequest{Entity: &recordv1.Ref{Tenant: "default", Kind: kind, Id: id}, Key: []byte(key)})
+		return admin.Inspect(ctx, &nodev1.InspectRequest{Entity: &recordv1.Ref{Tenant: c.credentials.Tenant(), Kind: kind, Id: id}, Key: []byte(key)})
 	})
 }
 

@@ -20,7 +20,7 @@ import (
 
 // submitPlainly sends a deposit to n1 once, as a client without a library of Writ does.
 func (c *testCluster) submitPlainly(key string, options ...grpc.CallOption) (*writv1.SubmitResponse, error) {
-	conn, err := virtual.DialGRPC(c.nodes["n1"].Addresses().GRPC)
+	conn, err := c.credentials.Dial(c.nodes["n1"].Addresses().GRPC)
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +60,7 @@ func TestRestartedNodeDoesNotCallItsClusterUnformed(t *testing.T) {
 }
 
 func testRestartedNodeDoesNotCallItsClusterUnformed(t *testing.T) {
-	c := newCluster(t, 2, func(cfg *node.Config) { cfg.Shards = 1 })
+	c := newSecuredCluster(t, 2, func(cfg *node.Config) { cfg.Shards = 1 })
 	c.stop()
 	c.join = nil
 	n, err := node.Start(t.Context(), c.config("n1")) // alone, it never learns of its shards

@@ -17,6 +17,7 @@ import (
 	"writ/actors/entity"
 	"writ/cmd/node/node"
 	testingv1 "writ/proto/writ/testing/v1"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -30,8 +31,13 @@ type webCall struct {
 }
 
 func (c webCall) try(ctx context.Context, addr string) (body string, err error) {
+	return c.tryAsReader(ctx, nil, addr)
+}
+
+// tryAsReader is try for a cluster with these credentials.
+func (c webCall) tryAsReader(ctx context.Context, credentials *secured.Credentials, addr string) (body string, err error) {
 	method, path, _ := strings.Cut(c.request, " ")
-	req, err := http.NewRequestWithContext(ctx, method, "http://"+addr+path, strings.NewReader(c.body))
+	req, err := http.NewRequestWithContext(ctx, method, credentials.URL(addr+path), strings.NewReader(c.body))
 	if err != nil {
 		return "", err
 	}
@@ -40,7 +46,7 @@ func (c webCall) try(ctx context.Context, addr string) (body string, err error) 
 		req.Header.Add(name, value)
 	}
 	req.Host = req.Header.Get("Host")
-	res, err := http.DefaultClient.Do(req)
+	res, err := credentials.HTTP(secured.Read).Do(req)
 	if err != nil {
 		return "", err
 	}
