@@ -2,6 +2,7 @@ package nodetest_test
 
 import (
 	"context"
+	"net/http"
 	"regexp"
 	"strconv"
 	"strings"
@@ -91,7 +92,7 @@ func (s *patientShop) status() string {
 
 func (s *patientShop) scrape() string {
 	s.t.Helper()
-	text, err := fetch(s.t.Context(), "GET", "http://"+s.Addresses("n1").HTTP+"/metrics", "", "")
+	text, err := fetch(s.t.Context(), http.DefaultClient, "GET", "http://"+s.Addresses("n1").HTTP+"/metrics", "", "")
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -118,7 +119,7 @@ func testNormalWaits(t *testing.T) {
 	s.callers.Go(func() {
 		for range 10 {
 			ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
-			_, _ = fetch(ctx, "POST", "http://"+s.Addresses("n1").HTTP+"/v1/order/impatient/Act", "place", `{"to_id": "tea", "what": "patient"}`)
+			_, _ = fetch(ctx, http.DefaultClient, "POST", "http://"+s.Addresses("n1").HTTP+"/v1/order/impatient/Act", "place", `{"to_id": "tea", "what": "patient"}`)
 			cancel()
 		}
 	})

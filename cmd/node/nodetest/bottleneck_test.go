@@ -15,9 +15,9 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/worker"
-	"writ/cmd/node/nodetest"
 	"writ/internal/base/problem"
 	v1 "writ/proto/writ/testing/v1"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -34,7 +34,7 @@ const (
 
 // shop has orders that reserve stock twice, and then call a vendor. A bundle requests one order.
 type shop struct {
-	*nodetest.Cluster
+	*secured.Cluster
 	t      *testing.T
 	client *client.Client
 	// items is the number of entities of the kind stock. reserve is the work of one reservation, and call that of the
@@ -99,7 +99,7 @@ func (s *shop) kinds() []entity.Definer {
 // start starts one node, and defines the sink with the given settings.
 func (s *shop) start(settings string) {
 	if s.Cluster == nil {
-		s.Cluster = nodetest.Start(s.t, 1, s.kinds)
+		s.Cluster = secured.Start(s.t, 1, s.kinds)
 	}
 	vendor := virtual.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPost && !s.call() {

@@ -12,12 +12,12 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/cmd/node/node"
-	"writ/cmd/node/nodetest"
 	"writ/internal/base/platform/socket"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/test/check"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -69,14 +69,14 @@ func testStreamedReadsFromADeposedLeader(t *testing.T) {
 	}
 	network := &resettingNetwork{Network: virtual.NewNetwork(), origins: map[net.Conn]string{}}
 	socket.Replace(network)
-	c := nodetest.Start(t, 3, account.Kinds, func(cfg *node.Config) { cfg.Shards = 1 })
+	c := secured.Start(t, 3, account.Kinds, func(cfg *node.Config) { cfg.Shards = 1 })
 	<-time.After(20 * time.Second) // for the first balancing
 	old := c.Leader(entity.To("account", "active"))
 	at := c.Addresses(old)
-	other, err := client.New(client.Config{Addresses: []string{c.Addresses(map[bool]string{true: "n2", false: "n1"}[old == "n1"]).GRPC}})
+	other, err := client.New(c.Credentials.Client(c.Addresses(map[bool]string{true: "n2", false: "n1"}[old == "n1"]).GRPC))
 	must(err)
 	defer func() { _ = other.Close() }()
-	conn, err := virtual.DialGRPC(at.GRPC)
+	conn, err := c.Credentials.DialAsNode(at.GRPC)
 	must(err)
 	defer func() { _ = conn.Close() }()
 	status, err := nodev1.NewAdminServiceClient(conn).Status(t.Context(), &nodev1.StatusRequest{})
@@ -113,7 +113,7 @@ func testStreamedReadsFromADeposedLeader(t *testing.T) {
 			read := &writv1.ReadRequest{Entity: &writv1.EntityRef{Kind: "account", Id: id}}
 			must(asClient.Send(&writv1.ReadStreamRequest{Tag: uint64(tag), Read: read}))
 			must(asNode.Send(&nodev1.ForwardStreamRequest{Tag: uint64(tag), Call: &nodev1.ForwardRequest{
-				ClusterId: status.GetClusterId(), Tenant: "default", Call: &nodev1.ForwardRequest_Read{Read: read},
+				ClusterId: status.GetClusterId(), Tenant: secured.Tenant, Call: &nodev1.ForwardRequest_Read{Read: read},
 			}}))
 		}
 		for range accounts {

@@ -14,9 +14,9 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"writ/actors/entity"
-	"writ/cmd/node/nodetest"
 	v1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -32,7 +32,7 @@ var errandSinks = []string{"a", "b", "rare", "mail"}
 //	+1h    begins the next step with a new deadline
 //	sleep  sleeps for a second
 type errandWorld struct {
-	*nodetest.Cluster
+	*secured.Cluster
 	t *testing.T
 	// api repeats no refused call, unlike a client.
 	api writv1.EntityServiceClient
@@ -59,8 +59,8 @@ func newErrandWorld(t *testing.T, nodes int, reserving time.Duration, limits map
 	t.Helper()
 	w := &errandWorld{t: t, reserving: reserving, vendors: map[string]vendorMood{}}
 	w.resetCounts()
-	w.Cluster = nodetest.Start(t, nodes, w.kinds)
-	conn, err := virtual.DialGRPC(w.Addresses("n1").GRPC)
+	w.Cluster = secured.Start(t, nodes, w.kinds)
+	conn, err := w.Credentials.Dial(w.Addresses("n1").GRPC)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	v1 "writ/proto/writ/testing/v1"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -45,7 +46,7 @@ func TestExplainShowsWhyCodeHasFailed(t *testing.T) {
 			}),
 		}})
 		c.DefineSinks(`{"pay": {}}`)
-		cluster := adminclient.NewCluster(adminclient.Config{Addresses: []string{c.Addresses("n1").GRPC}})
+		cluster := adminclient.NewCluster(c.Credentials.Admin(secured.View, c.Addresses("n1").GRPC))
 		defer cluster.Close()
 		monitor := nodev1.NewMonitorServiceClient(cluster.Conn(adminclient.HasShards))
 		for _, failing := range [][2]string{{"function", "The function of sink pay has failed 1 time"}, {"handler", "The handler of"}, {"step", "Step paid of"}} {

@@ -17,40 +17,39 @@ import (
 	"writ/actors/worker"
 	"writ/cmd/node/cli"
 	"writ/cmd/node/node"
-	"writ/cmd/node/nodetest"
 	"writ/internal/base/problem"
 	v1 "writ/proto/writ/testing/v1"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
 // writ runs a subcommand against n1, and returns its output.
-func writ(t *testing.T, c *nodetest.Cluster, args ...string) string {
+func writ(t *testing.T, c *secured.Cluster, args ...string) string {
 	t.Helper()
 	var out strings.Builder
-	if status := cli.Run(t.Context(), append(args, "--addr", c.Addresses("n1").GRPC), &out, &out); status != 0 && args[0] != "cluster" {
+	if status := cli.Run(t.Context(), c.Credentials.Args(append(args, "--addr", c.Addresses("n1").GRPC)...), &out, &out); status != 0 && args[0] != "cluster" {
 		t.Fatalf("writ %v: %s", args, &out)
 	}
 	return out.String()
 }
 
 // startForWorkers starts a cluster whose node n1 serves workers on port 7401 of the virtual network, and so on.
-func startForWorkers(t *testing.T, size int, changes ...func(*node.Config)) *nodetest.Cluster {
+func startForWorkers(t *testing.T, size int, changes ...func(*node.Config)) *secured.Cluster {
 	t.Helper()
-	return nodetest.Start(t, size, account.Kinds, append(changes, func(cfg *node.Config) {
+	return secured.Start(t, size, account.Kinds, append(changes, func(cfg *node.Config) {
 		cfg.Web.API = "on"
 		cfg.HTTP = "127.0.0.1:740" + cfg.ID[1:] // a worker must find it after a restart
 	})...)
 }
 
 // startApp starts a cluster, and one worker of an app.
-func startApp(t *testing.T, size int, app worker.App) *nodetest.Cluster {
+func startApp(t *testing.T, size int, app worker.App) *secured.Cluster {
 	t.Helper()
 	c := startForWorkers(t, size)
 	ctx, stop := context.WithCancel(t.Context())
-	url, stopped := "http://"+c.Addresses("n1").HTTP, make(chan error, 1)
-	go func() {
-		stopped <- worker.Run(ctx, worker.Config{URLs: []string{url}, Logger: slog.New(slog.DiscardHandler)}, app)
-	}()
+	config, stopped := c.Credentials.Worker(c.Addresses("n1").HTTP), make(chan error, 1)
+	config.Logger = slog.New(slog.DiscardHandler)
+	go func() { stopped <- worker.Run(ctx, config, app) }()
 	t.Cleanup(func() {
 		stop()
 		if err := <-stopped; err != nil {
@@ -61,7 +60,7 @@ func startApp(t *testing.T, size int, app worker.App) *nodetest.Cluster {
 	return c
 }
 
-func deployApp(t *testing.T, c *nodetest.Cluster, app worker.App) {
+func deployApp(t *testing.T, c *secured.Cluster, app worker.App) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "manifest.json")
 	manifest, err := app.Manifest()
@@ -79,7 +78,7 @@ const payer entity.Name[*v1.Sum] = "payer"
 // payers has entities that each make one call, with a timeout of a second. An entity's amount becomes 1 if its call
 // is taken, and -1 if it is declined.
 type payers struct {
-	*nodetest.Cluster
+	*secured.Cluster
 	t    *testing.T
 	runs atomic.Int64
 }

@@ -51,7 +51,7 @@ func (m *market) startBalancer() (stop func()) {
 // orphan begins the purchase "a" in a worker, and then cuts that worker off.
 func (m *market) orphan() {
 	stop := m.startBalancer()
-	m.startWorker("absent", "http://"+balancerAddress)
+	m.startWorker("absent", balancerAddress)
 	m.buy("a", "")
 	<-time.After(time.Second)
 	stop()

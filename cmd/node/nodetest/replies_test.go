@@ -16,13 +16,13 @@ import (
 	"writ/actors/entity"
 	"writ/actors/entitytest"
 	"writ/cmd/node/node"
-	"writ/cmd/node/nodetest"
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/explain"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	testingv1 "writ/proto/writ/testing/v1"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -51,14 +51,14 @@ func gateKinds() []entity.Definer {
 }
 
 // fetch returns the status and the body of a response.
-func fetch(ctx context.Context, method, url, key, body string) (string, error) {
+func fetch(ctx context.Context, caller *http.Client, method, url, key, body string) (string, error) {
 	req, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
 	if err != nil {
 		return "", err
 	}
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("Idempotency-Key", key)
-	res, err := http.DefaultClient.Do(req)
+	res, err := caller.Do(req)
 	if err != nil {
 		return "", err
 	}
@@ -70,13 +70,13 @@ func fetch(ctx context.Context, method, url, key, body string) (string, error) {
 func TestPendingKeyAcrossAFailover(t *testing.T) { virtual.Test(t, testPendingKeyAcrossAFailover) }
 
 func testPendingKeyAcrossAFailover(t *testing.T) {
-	c := nodetest.Start(t, 3, gateKinds, func(cfg *node.Config) { cfg.Web.API = "on" })
+	c := secured.Start(t, 3, gateKinds, func(cfg *node.Config) { cfg.Web.API = "on" })
 	const long = `{"amount_minor": 3600000}`
 	nodes := []string{"n1", "n2", "n3"}
 	// all makes a request to every node, since any of them may lead or have led the shard.
 	all := func(ctx context.Context, method, path, key, body string) (responses string, _ error) {
 		for _, name := range nodes {
-			got, err := fetch(ctx, method, "http://"+c.Addresses(name).HTTP+path, key, body)
+			got, err := fetch(ctx, c.Credentials.HTTP(secured.Application), method, c.Credentials.URL(c.Addresses(name).HTTP+path), key, body)
 			if err != nil {
 				return "", err
 			}
@@ -127,10 +127,10 @@ func testPendingKeyAcrossAFailover(t *testing.T) {
 		})
 	}
 	awaitIdle(1)
-	cluster := adminclient.NewCluster(adminclient.Config{Addresses: []string{c.Addresses(nodes[0]).GRPC}})
+	cluster := adminclient.NewCluster(c.Credentials.Admin(secured.View, c.Addresses(nodes[0]).GRPC))
 	defer cluster.Close()
 	for key, want := range map[string]string{"k": "The reply is pending until", "short": "do not send it with a new key", "": `with key "k" is pending`} {
-		about := &recordv1.EventId{Source: &recordv1.Ref{Tenant: "default", Kind: "gate", Id: "g"}}
+		about := &recordv1.EventId{Source: &recordv1.Ref{Tenant: secured.Tenant, Kind: "gate", Id: "g"}}
 		text := wait.For(t, func(ctx context.Context) (string, error) {
 			var out strings.Builder
 			found, err := explain.Gather(ctx, nodev1.NewAdminServiceClient(cluster.Conn(adminclient.HasShards)), explain.Question{About: about, Key: key})

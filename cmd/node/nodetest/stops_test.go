@@ -22,10 +22,10 @@ import (
 	"writ/actors/worker"
 	"writ/cmd/node/cli"
 	"writ/cmd/node/node"
-	"writ/cmd/node/nodetest"
 	"writ/internal/base/util/pause"
 	"writ/internal/tools/suite"
 	v1 "writ/proto/writ/testing/v1"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -33,7 +33,7 @@ const purchase entity.Name[*v1.Told] = "purchase"
 
 // market has sagas that each make one call to a vendor, which keeps books. An entity's text becomes the reply.
 type market struct {
-	*nodetest.Cluster
+	*secured.Cluster
 	t   *testing.T
 	app worker.App
 	// dirs holds the data directory of each node.
@@ -93,14 +93,16 @@ func startMarket(t *testing.T, nodes int, settings string, sell vendor) *market 
 }
 
 // startWorker returns the function that stops the worker, and waits for its exit. By default, it knows three nodes.
-func (m *market) startWorker(name string, urls ...string) (stop func()) {
-	if urls == nil {
-		urls = []string{"http://127.0.0.1:7401", "http://127.0.0.1:7402", "http://127.0.0.1:7403"}
+func (m *market) startWorker(name string, addresses ...string) (stop func()) {
+	if addresses == nil {
+		addresses = []string{"127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403"}
 	}
+	config := m.Credentials.Worker(addresses...)
+	config.Name, config.Logger = name, slog.New(slog.DiscardHandler)
 	ctx, cancel := context.WithCancel(m.t.Context())
 	var running sync.WaitGroup
 	running.Go(func() {
-		if err := worker.Run(ctx, worker.Config{URLs: urls, Name: name, Logger: slog.New(slog.DiscardHandler)}, m.app); err != nil {
+		if err := worker.Run(ctx, config, m.app); err != nil {
 			m.t.Error(err)
 		}
 	})
@@ -184,7 +186,7 @@ func (m *market) keepBuying(interval time.Duration) (end func() []string) {
 
 // beginSplit starts to split the first shard, and does not wait for it.
 func (m *market) beginSplit() {
-	args := []string{"cluster", "split", "0", "--addr", m.Addresses("n1").GRPC}
+	args := m.Credentials.Args("cluster", "split", "0", "--addr", m.Addresses("n1").GRPC)
 	var running sync.WaitGroup
 	running.Go(func() {
 		began := time.Now()
@@ -459,7 +461,7 @@ func startHTTPMarket(t *testing.T) *market {
 		_, _ = io.WriteString(w, "{}")
 	}))
 	t.Cleanup(vendor.Close)
-	m := &market{Cluster: nodetest.Start(t, 3, kinds), t: t}
+	m := &market{Cluster: secured.Start(t, 3, kinds), t: t}
 	m.DefineSinks(fmt.Sprintf(`{"pay": {"http": {"url": %q, "key_window": "24h"}}}`, vendor.URL))
 	<-time.After(10 * time.Second) // the leaderships are balanced
 	return m
@@ -499,7 +501,7 @@ func TestAShardThatALongCallKeepsUndoesNoNewSaga(t *testing.T) {
 func TestAWorkerNeedsNoNodeToStopAfterACommit(t *testing.T) {
 	virtual.Test(t, func(t *testing.T) {
 		m := startMarket(t, 1, parks, sleeps)
-		stop := m.startWorker("w1", "http://"+balancerAddress)
+		stop := m.startWorker("w1", balancerAddress)
 		cut := m.startBalancer()
 		<-time.After(2 * time.Second)
 		m.buy("a", "100ms")

@@ -14,8 +14,8 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/worker"
-	"writ/cmd/node/nodetest"
 	v1 "writ/proto/writ/testing/v1"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -27,7 +27,7 @@ const (
 
 // studio has sagas that each call a function, which cannot be repeated. An entity's text becomes the reply, which is its id.
 type studio struct {
-	*nodetest.Cluster
+	*secured.Cluster
 	t    *testing.T
 	done chan struct{} // ends the functions
 
