@@ -39,6 +39,11 @@ type Client struct {
 type grant struct {
 	id, secret string
 	token      *oauth2.Token
+	// certificates holds the values of the TLS secrets. A change ends an outage, but does not replace the token.
+	certificates [3]string
+	// style is the way of sending the secret that has worked last.
+	style  oauth2.AuthStyle
+	outage outage
 	// issued is when the token was obtained. rejected is when a receiver first rejected the token.
 	issued, rejected time.Time
 	// futile is the number of consecutive earlier tokens that a receiver rejected while they were younger
@@ -115,24 +120,57 @@ func (c *Client) Token(ctx context.Context, secrets connectors.Secrets, certific
 		return "", fmt.Errorf("no OAuth token from %s: %w", c.TokenURL, ctx.Err())
 	}
 	if g.id != id || g.secret != secret {
-		g = grant{}
+		g = grant{id: id, secret: secret, style: g.style}
 	}
 	if !g.usable() {
-		token, err := c.request(ctx, id, secret, secrets, certificates)
-		if err != nil {
-			basic := base64.StdEncoding.EncodeToString([]byte(url.QueryEscape(id) + ":" + url.QueryEscape(secret)))
-			return "", fmt.Errorf("no OAuth token from %s: %.300s", c.TokenURL, connectors.Redact(err.Error(), secret, basic))
+		if err := c.renew(ctx, &g, secrets, certificates); err != nil {
+			return "", err
 		}
-		next := grant{id: id, secret: secret, token: token, issued: time.Now()}
-		if g.rejectedFresh() {
-			next.futile = g.futile + 1
-		}
-		g = next
 	}
 	return g.token.AccessToken, nil
 }
 
-func (c *Client) request(ctx context.Context, id, secret string, secrets connectors.Secrets, certificates connectors.Certificates) (*oauth2.Token, error) {
+// renew replaces the token of g. After a failure, it returns the same error until the next request is due.
+func (c *Client) renew(ctx context.Context, g *grant, secrets connectors.Secrets, certificates connectors.Certificates) error {
+	var current [3]string
+	for i, name := range []connectors.Secret{certificates.CA, certificates.ClientCert, certificates.ClientKey} {
+		current[i], _ = name.Read(secrets) // the request reports a missing one
+	}
+	if g.certificates != current {
+		g.certificates, g.outage = current, outage{}
+	}
+	if time.Now().Before(g.outage.due) {
+		return g.outage.err
+	}
+	token, err := c.request(ctx, g, secrets, certificates)
+	if err != nil {
+		text := fmt.Sprintf("no OAuth token from %s: %s", c.TokenURL, g.describe(err))
+		if errors.Is(ctx.Err(), context.Canceled) { // that says nothing about the provider
+			return errors.New(text)
+		}
+		g.outage.extend(text, requestedPause(err))
+		return g.outage.err
+	}
+	futile := 0
+	if g.rejectedFresh() {
+		futile = g.futile + 1
+	}
+	*g = grant{id: g.id, secret: g.secret, certificates: current, style: g.style, token: token, issued: time.Now(), futile: futile}
+	return nil
+}
+
+// describe returns the text of a failed request, shortened and without the secret.
+func (g *grant) describe(err error) string {
+	// A provider gives its real reason only for the login style that it accepts.
+	if both, ok := errors.AsType[*stylesError](err); ok && both.inHeader.Error() != both.inBody.Error() {
+		return fmt.Sprintf("with the secret in the header: %s; in the body: %s", g.describe(both.inHeader), g.describe(both.inBody))
+	}
+	basic := base64.StdEncoding.EncodeToString([]byte(url.QueryEscape(g.id) + ":" + url.QueryEscape(g.secret)))
+	return fmt.Sprintf("%.300s", connectors.Redact(err.Error(), g.secret, basic))
+}
+
+// request asks the provider for a token, and updates the login style of g.
+func (c *Client) request(ctx context.Context, g *grant, secrets connectors.Secrets, certificates connectors.Certificates) (*oauth2.Token, error) {
 	config, err := certificates.TLSConfig(secrets)
 	if err != nil {
 		return nil, err
@@ -148,11 +186,13 @@ func (c *Client) request(ctx context.Context, id, secret string, secrets connect
 		Transport:     &http.Transport{Proxy: http.ProxyFromEnvironment, DialContext: socket.DialHTTP, TLSClientConfig: config, DisableKeepAlives: true},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
-	flow := clientcredentials.Config{ClientID: id, ClientSecret: secret, TokenURL: c.TokenURL, Scopes: c.Scopes, EndpointParams: url.Values{}}
+	flow := clientcredentials.Config{ClientID: g.id, ClientSecret: g.secret, AuthStyle: g.style, TokenURL: c.TokenURL, Scopes: c.Scopes, EndpointParams: url.Values{}}
 	for name, value := range c.Params {
 		flow.EndpointParams.Set(name, value)
 	}
-	return flow.Token(context.WithValue(ctx, oauth2.HTTPClient, client))
+	token, style, err := fetch(context.WithValue(ctx, oauth2.HTTPClient, client), flow)
+	g.style = style
+	return token, err
 }
 
 // Rejected records that a receiver has rejected a token. It ignores a token that was already replaced.

@@ -11,7 +11,6 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -19,6 +18,7 @@ import (
 
 	"writ/connectors"
 	"writ/connectors/internal/oauth"
+	"writ/connectors/internal/retryafter"
 	"writ/internal/base/entityext"
 	"writ/internal/base/platform/socket"
 )
@@ -187,24 +187,8 @@ func (r *Reply) Failure(outcome connectors.Outcome) connectors.Result {
 		detail = `redirects are not followed: set "url" to the final address`
 	}
 	result := outcome.Because("%d %s: %s", r.Status, http.StatusText(r.Status), cmp.Or(detail, "no body"))
-	result.RetryAfter = retryAfter(r.Headers["retry-after"], r.Headers["date"])
+	result.RetryAfter = retryafter.Parse(r.Headers["retry-after"], r.Headers["date"])
 	result.Throttled = r.Status == http.StatusTooManyRequests
 	result.LaneOnly = !result.Throttled && r.Status != http.StatusServiceUnavailable
 	return result
-}
-
-// maxRetryAfter caps the delay in a Retry-After header, so that one wrong header cannot stop a sink for days.
-const maxRetryAfter = time.Hour
-
-// retryAfter returns the delay in a Retry-After header. A date counts from the receiver's own Date header, because
-// the two clocks may differ.
-func retryAfter(header, date string) time.Duration {
-	if seconds, err := strconv.ParseFloat(header, 64); err == nil && seconds > 0 {
-		return time.Duration(min(seconds, maxRetryAfter.Seconds()) * float64(time.Second))
-	}
-	if at, err := http.ParseTime(header); err == nil {
-		now, _ := http.ParseTime(date)
-		return min(max(at.Sub(cmp.Or(now, time.Now())), 0), maxRetryAfter)
-	}
-	return 0
 }
