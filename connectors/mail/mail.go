@@ -217,23 +217,42 @@ func (m *mailer) greet(c *client, auth *login) error {
 	return err
 }
 
-// deliver sends a mail to all of its recipients or to none, so that it has one outcome.
-func (m *mailer) deliver(c *client, e *connectors.Event) connectors.Result {
-	var l letter
+// letterOf returns the mail for an event.
+func (m *mailer) letterOf(c *client, e *connectors.Event) (*letter, error) {
 	if len(m.To) > 0 {
 		// The sink's definition names the recipients, so the event's body need not have the fields of a mail.
 		// Send the body, whatever it contains, as the mail's text.
-		l = letter{To: m.To, Subject: fmt.Sprintf("%s %d from %s", e.Type, e.Sequence, e.Source()), Text: string(e.Body)}
-	} else if err := connectors.Decode(e.Body, &l); err != nil {
+		return &letter{To: m.To, Subject: fmt.Sprintf("%s %d from %s", e.Type, e.Sequence, e.Source()), Text: string(e.Body)}, nil
+	}
+	l, err := parseLetter(e.Body)
+	if err != nil {
+		return nil, err
+	}
+	takesUTF8, _ := c.Extension("SMTPUTF8")
+	for _, to := range slices.Concat(l.To, l.Cc) {
+		if !takesUTF8 && !isASCII(to.Address) { // RFC 6531 forbids sending it
+			return nil, &addressError{fmt.Errorf("the address %s is not ASCII, and the server does not offer SMTPUTF8", to.Address)}
+		}
+	}
+	return l, nil
+}
+
+// deliver sends a mail to all of its recipients or to none, so that it has one outcome.
+func (m *mailer) deliver(c *client, e *connectors.Event) connectors.Result {
+	l, err := m.letterOf(c, e)
+	if _, wrong := errors.AsType[*addressError](err); wrong {
+		return declineAddress(err)
+	}
+	if err != nil {
 		return connectors.Unfit(fmt.Errorf(`the sink has no "to", and the event is not a valid mail: %w`, err))
 	}
 	c.allow(m.Timeout.Or(connectors.DefaultTimeout))
 	if err := c.Mail(path(m.From[0])); err != nil {
 		return connectors.Trouble.Because("sender %s: %v", m.From[0].Address, err)
 	}
-	for _, to := range slices.Concat(l.To, l.Cc) {
+	for accepted, to := range slices.Concat(l.To, l.Cc) {
 		if err := c.Rcpt(path(to)); err != nil {
-			return failure(fmt.Errorf("recipient %s: %w", to.Address, err), atRecipient)
+			return recipientFailure(fmt.Errorf("recipient %s: %w", to.Address, err), accepted, len(m.To) == 0)
 		}
 	}
 	data, err := c.Data()

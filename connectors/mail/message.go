@@ -16,13 +16,42 @@ import (
 	"writ/connectors"
 )
 
-// letter holds the fields of an event that describes a mail.
+// letter is a mail that can be composed.
 type letter struct {
-	To      addresses `json:"to" need:"the recipients"`
-	Cc      addresses `json:"cc"`
-	Subject string    `json:"subject"`
-	Text    string    `json:"text"`
-	HTML    string    `json:"html"`
+	To, Cc              addresses
+	Subject, Text, HTML string
+}
+
+// addressError says that an event's own address is wrong, as opposed to the event's form or the sink's setup.
+type addressError struct{ error }
+
+// parseLetter reads the body of an event that describes a mail.
+func parseLetter(body []byte) (*letter, error) {
+	var fields struct {
+		To      string `json:"to" need:"the recipients"`
+		Cc      string `json:"cc"`
+		Subject string `json:"subject"`
+		Text    string `json:"text"`
+		HTML    string `json:"html"`
+	}
+	if err := connectors.Decode(body, &fields); err != nil {
+		return nil, err
+	}
+	l := &letter{Subject: fields.Subject, Text: fields.Text, HTML: fields.HTML}
+	if err := l.To.UnmarshalText([]byte(fields.To)); err != nil {
+		return nil, &addressError{fmt.Errorf(`"to": %w`, err)}
+	}
+	if len(l.To) == 0 {
+		return nil, &addressError{errors.New(`"to" names a group without addresses`)}
+	}
+	if err := l.Cc.UnmarshalText([]byte(fields.Cc)); err != nil {
+		return nil, &addressError{fmt.Errorf(`"cc": %w`, err)}
+	}
+	return l, nil
+}
+
+func isASCII(text string) bool {
+	return !strings.ContainsFunc(text, func(r rune) bool { return r > '~' })
 }
 
 // addresses is a list of addresses, written with commas between them as in a mail header.
@@ -39,7 +68,7 @@ func (a *addresses) UnmarshalText(text []byte) (err error) {
 		return fmt.Errorf(`write "a@example.com" or "Name <a@example.com>", with commas between several: %w`, err)
 	}
 	for _, address := range *a {
-		if host := domain(address); strings.ContainsFunc(host, func(r rune) bool { return r > '~' }) {
+		if host := domain(address); !isASCII(host) {
 			// Convert the domain to ASCII, because not every server supports SMTPUTF8.
 			ascii, err := idna.Lookup.ToASCII(host)
 			if err != nil {

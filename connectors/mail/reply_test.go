@@ -38,17 +38,52 @@ func TestOnlyTheRecipientOrTheSizeDeclines(t *testing.T) {
 		{atRecipient, "550 Administrative prohibition", "parked"},
 	} {
 		code, _ := strconv.Atoi(c.reply[:3])
-		got := "something else"
-		switch r := failure(&textproto.Error{Code: code, Msg: c.reply[4:]}, c.at); {
-		case r.Outcome == connectors.Trouble:
-			got = "retried"
-		case r.Outcome == connectors.Refused && r.Answer != nil && !r.Park:
-			got = "declined"
-		case r.Outcome == connectors.Refused && r.Answer == nil && r.Park && r.Setup:
-			got = "parked"
-		}
-		if got != c.want {
+		if got := verdict(failure(&textproto.Error{Code: code, Msg: c.reply[4:]}, c.at)); got != c.want {
 			t.Errorf("%s: %s, want %s", c.reply, got, c.want)
 		}
 	}
+}
+
+func TestBadAddressesOfTheEventDecline(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		accepted                int
+		reply, ofEvent, ofSetup string
+	}{
+		{0, "501 Syntax error in parameters", "declined", "parked"},
+		{0, "501 5.5.4 Invalid Address", "declined", "parked"},
+		{0, "504 5.5.2 <a@b>: Recipient address rejected: need fully-qualified address", "declined", "parked"},
+		{0, "553 5.6.7 Non-ASCII addresses not permitted for that recipient", "declined", "parked"},
+		{50, "452 4.5.3 Error: too many recipients", "declined", "parked"},
+		{50, "550 5.5.3 Too many recipients", "declined", "parked"},
+		{100, "452 Requested action not taken", "declined", "parked"},
+		{0, "504 5.5.2 <shop>: Helo command rejected: need fully-qualified hostname", "parked", "parked"},
+		{0, "501 5.1.7 Bad sender address syntax", "parked", "parked"},
+		{0, "553 sorry, relaying is denied", "parked", "parked"},
+		{0, "553 sorry, that domain isn't in my list of allowed rcpthosts (#5.7.1)", "parked", "parked"},
+		{0, "452 4.5.3 Too many recipients", "retried", "retried"},
+		{5, "452 4.5.3 Too many recipients received this hour", "retried", "retried"},
+		{100, "452 4.2.2 Mailbox full", "retried", "retried"},
+		{100, "450 4.2.0 Greylisted", "retried", "retried"},
+		{3, "452 Requested action not taken", "retried", "retried"},
+	} {
+		code, _ := strconv.Atoi(c.reply[:3])
+		for fromEvent, want := range map[bool]string{true: c.ofEvent, false: c.ofSetup} {
+			if got := verdict(recipientFailure(&textproto.Error{Code: code, Msg: c.reply[4:]}, c.accepted, fromEvent)); got != want {
+				t.Errorf("%s, from the event: %t: %s, want %s", c.reply, fromEvent, got, want)
+			}
+		}
+	}
+}
+
+func verdict(r connectors.Result) string {
+	switch {
+	case r.Outcome == connectors.Trouble:
+		return "retried"
+	case r.Outcome == connectors.Refused && r.Answer != nil && !r.Park:
+		return "declined"
+	case r.Outcome == connectors.Refused && r.Answer == nil && r.Park && r.Setup:
+		return "parked"
+	}
+	return "something else"
 }

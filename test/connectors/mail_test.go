@@ -27,8 +27,19 @@ func TestMail(t *testing.T) {
 
 	equal(t, "status", send(t, c, "refused", mail(fields{"to": "a@example.com, nobody@example.com"})).Answer.Status, 550)
 	says(t, send(t, c, "trouble", mail(fields{"to": "full@example.com"})).Reason, "452")
-	for _, f := range []fields{{}, {"to": "a"}, {"to": "a@example.com\r\nBcc: b@example.com"}, {"to": "a@example.com", "body": "misnamed"}} {
-		says(t, send(t, c, "refused", mail(f)).Reason, "is not a valid mail")
+	for _, f := range []fields{{}, {"to": ""}, {"to": "a", "body": "misnamed"}, {"to": "a@example.com", "body": "misnamed"}} {
+		result := send(t, c, "refused", mail(f))
+		says(t, result.Reason, "is not a valid mail")
+		equal(t, "parks", result.Park && result.Answer == nil, true)
+	}
+	for status, all := range map[int][]fields{
+		553: {{"to": "a"}, {"to": "a@example..com"}, {"to": "a@example.com\r\nBcc: b@example.com"}, {"to": "a@example.com", "cc": "b@"}, {"to": "none:;"}, {"to": "zoë@example.com"}},
+		452: {{"to": strings.Repeat("a@example.com, ", 120) + "b@example.com"}},
+	} {
+		for _, f := range all {
+			result := send(t, c, "refused", mail(f))
+			equal(t, result.Reason+" declines", !result.Park && result.Answer != nil && result.Answer.Status == status, true)
+		}
 	}
 	equal(t, "mails", len(box.Mails(t)), 0)
 

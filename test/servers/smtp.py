@@ -29,6 +29,8 @@ class Mailbox:
             return "550 no such user"
         if address.startswith("full@"):
             return "452 mailbox full"
+        if len(envelope.rcpt_tos) == 100:
+            return "452 4.5.3 Error: too many recipients"
         envelope.rcpt_tos.append(address)
         return "250 OK"
 
