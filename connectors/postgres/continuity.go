@@ -37,6 +37,8 @@ type tableState struct {
 	replayed int64
 	// synchronous is set if commits wait for a standby.
 	synchronous bool
+	// evidence holds an SQL expression for each column that can tell a row from a new one with the same content.
+	evidence []string
 }
 
 // snapshot returns the server's finished transactions, up to the highest transaction id (txid) in the table.
@@ -99,7 +101,7 @@ select t::text, %s, (select oid::int8 from pg_database where datname = current_d
 		and (cardinality(conkey) = 1 or partitioned and (atthasdef or attidentity <> ''))), partitioned,
 	(select min(seqrelid::regclass::text) from pg_sequence join pg_depend on classid = 'pg_class'::regclass and objid = seqrelid
 		join pg_attribute on attrelid = refobjid and attnum = refobjsubid
-		where refobjid = t and attname = 'id' and (seqcache > 1 or seqincrement < 0))
+		where refobjid = t and attname = 'id' and (seqcache > 1 or seqincrement < 0)), %s
 from cast($1::text as regclass) t, lateral (select relkind = 'p' as partitioned from pg_class where oid = t) p`
 
 // inspectRows is the query that returns the table's highest txid, its OID and file number, the next unassigned
@@ -120,8 +122,8 @@ func (c *cursor) inspect(ctx context.Context) (*tableState, error) {
 	var rowSecurity, hasTxid, hasID, partitioned bool
 	var unordered *string
 	o := &t.origin
-	err := c.conn.QueryRow(ctx, fmt.Sprintf(inspectTable, c.identity), c.table).Scan(&t.quoted, &o.server, &o.timeline, &t.log.wal, &t.replayed,
-		&o.database, &o.started, &t.synchronous, &t.standby, &rowSecurity, &current, &hasTxid, &hasID, &partitioned, &unordered)
+	err := c.conn.QueryRow(ctx, fmt.Sprintf(inspectTable, c.identity, evidenceColumns), c.table).Scan(&t.quoted, &o.server, &o.timeline, &t.log.wal, &t.replayed,
+		&o.database, &o.started, &t.synchronous, &t.standby, &rowSecurity, &current, &hasTxid, &hasID, &partitioned, &unordered, &t.evidence)
 	switch {
 	case err != nil:
 		return nil, err
@@ -293,6 +295,7 @@ func (c *cursor) findAnchors(ctx context.Context, t *tableState) error {
 		return err
 	}
 	c.at.highest, c.at.latest = a, a
+	c.at.evidence = 0
 	c.at.newest, err = c.readAnchor(ctx, t, c.at.passedSQL()+" order by o.txid desc, o.id desc", true)
 	return err
 }

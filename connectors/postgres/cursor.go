@@ -224,7 +224,7 @@ func (c *cursor) nextByTxid(ctx context.Context, t *tableState) (records []conne
 // fetch returns up to one page of the rows that match selection, an SQL condition with an ORDER BY. It calls
 // advance to move the position past each row.
 func (c *cursor) fetch(ctx context.Context, t *tableState, selection string, advance func(txid, id int64)) (records []connectors.Record, err error) {
-	rows, err := c.conn.Query(ctx, fmt.Sprintf(`select %s, payload from %s o where %s limit %d`, rowColumns, t.quoted, selection, pollRows))
+	rows, err := c.conn.Query(ctx, fmt.Sprintf(`select %s, payload, %s::text from %s o where %s limit %d`, rowColumns, t.evidenceSQL(), t.quoted, selection, pollRows))
 	if err != nil {
 		return nil, err
 	}
@@ -232,12 +232,13 @@ func (c *cursor) fetch(ctx context.Context, t *tableState, selection string, adv
 	for size := 0; size < pollBytes && rows.Next(); {
 		r := connectors.Record{Stream: outboxStream}
 		var row anchor
-		if err := rows.Scan(&row.txid, &row.id, &r.Key, &r.Type, &r.Body); err != nil {
+		var evidence string
+		if err := rows.Scan(&row.txid, &row.id, &r.Key, &r.Type, &r.Body, &evidence); err != nil {
 			return nil, err
 		}
 		row.sign(r.Key, r.Type, r.Body)
 		advance(row.txid, row.id)
-		c.at.anchorAt(row, c.beforeRows.floorOf(row.txid))
+		c.at.anchorAt(row, c.beforeRows.floorOf(row.txid), t.evidenceSum(evidence))
 		r.Name, r.Position = fmt.Sprintf("%s id %d", t.quoted, row.id), c.at.String()
 		records, size = append(records, r), size+len(r.Body)+len(r.Position)
 		c.full = len(records) == pollRows || size >= pollBytes

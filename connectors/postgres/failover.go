@@ -7,9 +7,6 @@ import (
 
 // This file decides whether a position still holds on a promoted standby, on a recovered server, or after pg_upgrade.
 
-// lookalikeRange is how many ids on each side of an anchor are searched for a row with the same content.
-const lookalikeRange = 1000
-
 // logMark says that every transaction from txid on commits after the position wal of the write-ahead log.
 type logMark struct{ txid, wal int64 }
 
@@ -53,10 +50,7 @@ func (c *cursor) verifyRecovery(ctx context.Context, t *tableState, failover boo
 	if !failover || !t.mayLack(c.at.wal) {
 		return nil
 	}
-	const query = `select exists (select from %[1]s a, %[1]s b where a.id = %[2]d and b.id between %[3]d and %[4]d and a.txid <> b.txid
-		and (a.aggregateid::text, a.type::text, a.payload::text) is not distinct from (b.aggregateid::text, b.type::text, b.payload::text))`
-	var recurs bool
-	if err := c.conn.QueryRow(ctx, fmt.Sprintf(query, t.quoted, id, id-lookalikeRange, id+lookalikeRange)).Scan(&recurs); err != nil || !recurs {
+	if recurs, err := c.hasLookalike(ctx, t); err != nil || !recurs {
 		return err
 	}
 	return c.stop(fmt.Sprintf("the new primary may lack the end of the old one's log, and may have lost commits: "+

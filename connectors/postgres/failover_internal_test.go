@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"testing"
@@ -118,6 +119,56 @@ func lookalikesAfterRestart(o *outbox) {
 		o.run("insert into TABLE (id, txid, payload) values " + strings.Join(lost, ","))
 		o.expectError(true, want)
 		o.expectSeek("3", connectors.SeekCounts{Repeated: 3, Estimated: true}, "111")
+	}
+}
+
+// The new primary has forgotten where it was promoted, and the last row has the same content as others. Each table
+// has other columns. In one, the last row is then replaced, as after a loss.
+func timesTellLookalikesApart(o *outbox) {
+	server := servers.RestartablePostgres(o.t)
+	standby := server.Standby(o.t, false)
+	cases := []struct {
+		column, before, after string
+		stops                 bool
+		source                *outbox
+	}{
+		{column: "extra timestamptz default now()"},
+		{column: `"a%s""b" uuid default gen_random_uuid(), done timestamp`, before: "update TABLE set done = now() where id < 3"},
+		{column: "extra text default gen_random_uuid()"},
+		{column: "extra timestamp", before: "update TABLE set extra = date_trunc('second', now()) + id * interval '1 ms'"},
+		{column: "extra timestamptz default now()", after: "update TABLE set extra = default where id = 3", stops: true},
+		{column: "extra bigserial", stops: true},
+		{column: "extra uuid generated always as (md5(id::text)::uuid) stored", stops: true},
+		{column: "extra text default 'new'", before: "update TABLE set extra = 'done' where id < 3", stops: true},
+		{column: "extra timestamptz", before: "update TABLE set extra = now() where id < 3", stops: true},
+		{column: "extra timestamptz", before: "update TABLE set extra = current_date + id::int", stops: true},
+	}
+	for i := range cases {
+		c := &cases[i]
+		c.source = o.on(server.Database)
+		c.source.table, c.source.positions = fmt.Sprint("lookalikes", i), map[string]string{}
+		c.source.run(strings.TrimSuffix(create, ")") + ", " + c.column + ")")
+		for range 3 { // the statements of one query share now()
+			c.source.add(1, "1")
+		}
+		c.source.run(cmp.Or(c.before, "select 1"))
+		c.source.expect("111")
+	}
+	server.Stop(o.t) // a clean stop sends the rest of the log
+	standby.Query(o.t, "select pg_promote()")
+	standby.Stop(o.t)
+	standby.Restart(o.t)
+	for _, c := range cases {
+		o.t.Log(c.column)
+		moved := c.source.on(standby.Database)
+		moved.run(cmp.Or(c.after, "select 1"))
+		moved.add(1, "2")
+		if c.stops {
+			moved.expectError(true, "other rows have the same content")
+			continue
+		}
+		moved.expectProblem("timeline 1 to 2")
+		moved.expect("2")
 	}
 }
 
@@ -255,6 +306,7 @@ func FuzzPosition(f *testing.F) {
 	const release10 = "txid 5 id 7 table 1 server 2 database 3 timeline 1 started 4 file 1 highest 7/8/a latest 7/8/a done 6:5 reading 9: routing b/b wal ff epoch 0"
 	f.Add(release10)
 	f.Add(release10 + " newest 6/8/c/d floor f0")
+	f.Add(release10 + " newest 6/8/c/d floor f0 evidence e")
 	f.Fuzz(func(t *testing.T, text string) {
 		p, err := parsePosition(text)
 		if text == release10 && (err != nil || !strings.HasPrefix(p.String(), release10+" ")) {

@@ -122,6 +122,8 @@ type position struct {
 	// A standby that has replayed the write-ahead log up to wal has all rows that were read. One that has not passed
 	// floor lacks the row "highest". Each is 0 if unknown, and wal also under synchronous replication.
 	wal, floor int64
+	// evidence is the checksum of the times and UUIDs in the row "highest", or 0 if it is unknown.
+	evidence uint32
 	// epoch is the Writ cluster's epoch at the time that checkAfterRestore last looked for missing rows. Each
 	// restore increases the epoch, so storing it makes that check run only once per restore.
 	epoch uint64
@@ -141,6 +143,8 @@ const (
 	// Versions up to 0.10.0 ignore and drop this part.
 	newestMark = " newest "
 	newestForm = "%d/%d/%x/%x floor %x"
+	// Versions up to 0.11.0 ignore and drop this part.
+	evidenceMark = " evidence "
 )
 
 func parsePosition(text string) (position, error) {
@@ -155,6 +159,11 @@ func parsePosition(text string) (position, error) {
 	}
 	if _, newest, found := strings.Cut(text, newestMark); found {
 		if _, err := fmt.Sscanf(newest, newestForm, &p.newest.id, &p.newest.txid, &p.newest.payload, &p.newest.routing, &p.floor); err != nil {
+			return p, fmt.Errorf("%.200q is not a position in a table: %w", text, err)
+		}
+	}
+	if _, evidence, found := strings.Cut(text, evidenceMark); found {
+		if _, err := fmt.Sscanf(evidence, "%x", &p.evidence); err != nil {
 			return p, fmt.Errorf("%.200q is not a position in a table: %w", text, err)
 		}
 	}
@@ -181,13 +190,14 @@ func (p *position) moveTo(txid, id int64) {
 }
 
 // anchorAt updates the anchors with a row that was just read, and whose commit follows the log position floor.
-func (p *position) anchorAt(row anchor, floor int64) {
+func (p *position) anchorAt(row anchor, floor int64, evidence uint32) {
 	first := p.latest == anchor{}
 	if first || row.txid == p.reading.next-1 || p.newest.txid != 0 && row.txid >= p.newest.txid {
 		p.newest = row
 	}
 	if row.id >= p.highest.id {
 		p.highest, p.floor = row, floor
+		p.evidence = evidence
 	}
 	p.latest = row
 }
@@ -205,11 +215,15 @@ func (p *position) String() string {
 			}
 		}
 	}
+	var evidence string
+	if p.evidence != 0 {
+		evidence = fmt.Sprintf("%s%x", evidenceMark, p.evidence)
+	}
 	o := p.origin
 	return fmt.Sprintf(basicForm+originForm, txid, p.id, o.table, o.server, o.database, o.timeline, o.started, o.file,
 		p.highest.id, p.highest.txid, p.highest.payload, p.latest.id, p.latest.txid, p.latest.payload) + snapshots +
 		extensionMark + fmt.Sprintf(extensionForm, p.highest.routing, p.latest.routing, p.wal, p.epoch) +
-		newestMark + fmt.Sprintf(newestForm, p.newest.id, p.newest.txid, p.newest.payload, p.newest.routing, p.floor)
+		newestMark + fmt.Sprintf(newestForm, p.newest.id, p.newest.txid, p.newest.payload, p.newest.routing, p.floor) + evidence
 }
 
 // blank reports whether no row has been read yet, in which case the position fits any table.

@@ -150,7 +150,7 @@ func TestOutbox(t *testing.T) {
 		"long transaction": longTransaction, "held by txid": heldByTxid, "slow count": slowCount,
 		"failover with a backlog": failoverWithBacklog, "lookalike rows": lookalikeRows, "reserved id": reservedID, "reused txid in a backlog": reusedInBacklog,
 		"seek after lost commits": seekAfterLoss, "seek without a loss": seekWithoutLoss, "seek after the symptom": seekAfterSymptom, "pg_upgrade": upgrade,
-		"lookalikes after a restart": lookalikesAfterRestart, "harmless restart": harmlessRestart,
+		"lookalikes after a restart": lookalikesAfterRestart, "harmless restart": harmlessRestart, "times tell lookalikes apart": timesTellLookalikesApart,
 	} {
 		t.Run(name, func(t *testing.T) { test(newOutbox(t, db)) })
 	}
