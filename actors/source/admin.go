@@ -42,6 +42,13 @@ func (s *Sources) Status(ctx context.Context, req *sourcev1.StatusRequest) (*sou
 		return nil, err
 	}
 	res := &sourcev1.StatusResponse{Intake: in, Type: d.system, Paused: state.GetSources()[req.GetName()].GetPaused(), Stopped: storedtext.SourceStopped(in)}
+	if d.holdsWebhooks() {
+		held := &sourcev1.Problems{}
+		if err := s.read(ctx, d.intake, writv1.Consistency_LINEARIZABLE, &sourcev1.ListHeld{}, held); err != nil && !predatesHolding(err) {
+			return nil, err
+		}
+		res.HeldWebhooks = uint64(len(held.GetProblems()))
+	}
 	problems, err := s.listed(ctx, d.intake, in, req.GetFrom())
 	res.Problems = flagUnknown(problems)
 	return res, err
@@ -169,7 +176,7 @@ func (s *Sources) retry(ctx context.Context, d *definition, p *sourcev1.Problem)
 	}
 	// Submit the webhook's command under its original idempotency key, so that a later retry by the sender is
 	// still recognized as a duplicate.
-	h, err := s.deliver(ctx, d, id, record)
+	h, err := s.deliver(ctx, d, id, record, false)
 	if err != nil {
 		return err
 	}

@@ -137,7 +137,26 @@ type refusals struct {
 
 const toleratedRefusals = 3 // per hour
 
+// refusalAlert is the warning for an outcome that has occurred more often in an hour than is tolerated.
+type refusalAlert struct {
+	outcome   string
+	tolerated int
+	text      string
+}
+
+func refusalAlerts() []refusalAlert {
+	return []refusalAlert{
+		{unsigned, toleratedRefusals, "webhooks with a wrong signature were refused in the last hour: compare the secret with the sender's"},
+		{failed, toleratedRefusals, "webhooks could not be processed in the last hour: their sender must retry them"},
+		{tooLarge, 0, "a webhook of more than 1 MiB was refused in the last hour: look for it in the sender's list of deliveries"},
+		{unrecorded, 0, "a webhook could not be stored in the last hour, and its sender does not retry: redeliver it; the node's log has its id"},
+	}
+}
+
 func (r *refusals) record(source, outcome string) {
+	if !slices.ContainsFunc(refusalAlerts(), func(a refusalAlert) bool { return a.outcome == outcome }) {
+		return
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.times == nil {
@@ -151,12 +170,9 @@ func (r *refusals) record(source, outcome string) {
 func (r *refusals) warnings(source string) (list []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, refusal := range [][2]string{
-		{unsigned, "webhooks with a wrong signature were refused in the last hour: compare the secret with the sender's"},
-		{failed, "webhooks could not be processed in the last hour: their sender must retry them"},
-	} {
-		if times := r.times[[2]string{source, refusal[0]}]; len(times) > toleratedRefusals && time.Since(times[0]) < time.Hour {
-			list = append(list, refusal[1])
+	for _, alert := range refusalAlerts() {
+		if times := r.times[[2]string{source, alert.outcome}]; len(times) > alert.tolerated && time.Since(times[len(times)-1-alert.tolerated]) < time.Hour {
+			list = append(list, alert.text)
 		}
 	}
 	return list

@@ -30,12 +30,14 @@ func (r Readers) NewRegistry(kinds ...entity.Definer) (*entity.Registry, error) 
 	entity.Handle(k, command((*intake).retried), entity.AtLeastOnce())
 	entity.Handle(k, replying((*intake).report), entity.AtLeastOnce())
 	entity.Handle(k, replying((*intake).forget), entity.AtLeastOnce())
+	entity.Handle(k, command((*intake).hold), entity.AtLeastOnce())
 	entity.Handle(k, command((*intake).sweep))
 	entity.Handle(k, command((*intake).refused))
 	entity.On(k, event((*intake).refused))
 	entity.On(k, event((*intake).executed))
 	entity.On(k, event((*intake).takePage))
 	entity.NewQuery[*sourcev1.ListProblems, *sourcev1.Problems](entity.Name[*sourcev1.Intake](intakeKind)).Read(k, listProblems)
+	entity.NewQuery[*sourcev1.ListHeld, *sourcev1.Problems](entity.Name[*sourcev1.Intake](intakeKind)).Read(k, listHeld)
 	registry, err := entity.NewRegistry(append(slices.Clip(journal.WithLedger(kinds)), k, pageKind(options), jobs.Kind(options...))...)
 	if err != nil {
 		return nil, err
@@ -203,7 +205,10 @@ func conflict(c *sourcev1.Command) *sourcev1.Problem {
 // webhook that is sent repeatedly gets at most one problem, which is closed once the webhook's command is
 // executed.
 func (in *intake) report(r *sourcev1.Report) (*sourcev1.ReportReply, error) {
-	in.configure(r.GetRetention())
+	wasHeld := in.release(r)
+	if !wasHeld { // the retention in a held webhook's timer may be outdated
+		in.configure(r.GetRetention())
+	}
 	in.ageKeys(2)
 	reply, own, sameKey := &sourcev1.ReportReply{}, in.find(r.GetIdentity()), in.find(r.GetKey())
 	switch r.GetOutcome() {
@@ -220,12 +225,12 @@ func (in *intake) report(r *sourcev1.Report) (*sourcev1.ReportReply, error) {
 			in.addOrUpdate(own, r.GetProblem())
 		}
 	case sourcev1.Report_EXECUTED:
-		in.count(r)
+		in.count(r, wasHeld)
 		in.rememberKey(r.GetIdentity(), &sourcev1.SeenKey{})
 		in.resolve(own, sourcev1.Problem_EXECUTED)
 		in.resolve(in.find(r.GetKey()), sourcev1.Problem_EXECUTED)
 	case sourcev1.Report_REJECTED:
-		in.count(r)
+		in.count(r, wasHeld)
 		// If this webhook has no problem of its own, reuse the problem that has the same idempotency key.
 		// With two problems, an operator could retry the command twice.
 		if own == nil {
@@ -245,8 +250,9 @@ func (in *intake) report(r *sourcev1.Report) (*sourcev1.ReportReply, error) {
 	return reply, nil
 }
 
-func (in *intake) count(r *sourcev1.Report) {
-	if r.GetReplayed() {
+// count counts a webhook's command. The replay for a held webhook is the first that the intake hears of its outcome.
+func (in *intake) count(r *sourcev1.Report, wasHeld bool) {
+	if r.GetReplayed() && !wasHeld {
 		in.Duplicates++
 	} else {
 		in.Commands++

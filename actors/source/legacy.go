@@ -1,13 +1,16 @@
 package source
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
 
+	"writ/actors/entity"
 	"writ/internal/base/commandjson"
 	"writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
+	sourcev1 "writ/proto/writ/source/v1"
 )
 
 // A source's definition has a field "version", which selects the defaults of its settings. A definition that
@@ -100,3 +103,15 @@ func newerSetting(text string) string {
 // extended reports whether sources may use the protobuf messages and fields that format 4 added. They may
 // once the cluster's active format is at least 4, because all nodes then know them.
 func extended(state *nodev1.MetaState) bool { return state.GetActiveFormat() >= format.SourceProblems }
+
+// submitHold hands an unfinished webhook to its intake. A leader of version 0.11.0 holds none, so it lists the webhook.
+func (s *Sources) submitHold(ctx context.Context, d *definition, webhook *sourcev1.Problem, running bool) error {
+	err := s.submit(ctx, d.intake, "", &sourcev1.Hold{Retention: d.retention, Webhook: webhook, Running: running}, nil)
+	if predatesHolding(err) {
+		return s.submit(ctx, d.intake, "", listing(d.retention, webhook), nil)
+	}
+	return err
+}
+
+// predatesHolding reports whether an intake's leader has refused a message about held webhooks as unknown.
+func predatesHolding(err error) bool { return entity.ReasonOf(err) == entity.Invalid }

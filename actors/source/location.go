@@ -119,6 +119,9 @@ func (m *message) parseBody(maxSize int) {
 			m.body, m.badBody = v.Embedded(), nil
 		}
 	}
+	if given := m.Headers["content-type"]; m.badBody != nil && m.webhook && given != "" && !strings.Contains(given, "json") {
+		m.badBody = fmt.Errorf("its content type is %.64q, but the sender must use application/json: %w", given, m.badBody)
+	}
 }
 
 // find returns the value at a location, or nil if the record has none there.

@@ -13,16 +13,40 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// These outcomes of a webhook trigger an alert.
+// These are outcomes of a webhook's request.
 const (
-	unsigned = "unsigned"
-	failed   = "failed"
+	ignored = "ignored"
+	// unfinished means that the intake has the webhook, and unrecorded that it should have, but may not.
+	unfinished = "unfinished"
+	unrecorded = "unrecorded"
+	unsigned   = "unsigned"
+	failed     = "failed"
+	// These come before the verification. Package httpapi has further ones.
+	tooLarge   = "too_large"
+	notServing = "not_serving"
+	undefined  = "undefined"
 )
 
 func newWebhookCounter() *prometheus.CounterVec {
 	return prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "writ_source_webhooks_total", Help: "Webhooks that this node answered: executed, replayed, rejected, ignored, unreadable, unsigned or failed.",
+		Name: "writ_source_webhooks_total",
+		Help: "Webhooks that this node answered: executed, replayed, rejected, ignored, unreadable, unsigned or failed. Those of GitHub can be unfinished or unrecorded instead of failed. " +
+			"Refusals before the verification are too_large, incomplete, compressed, wrong_method, not_serving or undefined.",
 	}, []string{"source", "outcome"})
+}
+
+// CountRefusal counts a webhook that is refused before its verification. Anybody can send one with any name, so a name
+// that is neither defined nor declared counts as "".
+func (s *Sources) CountRefusal(name, reason string) {
+	if s.cfg.Meta().GetSources()[name] == nil && s.Declarations()[name] == "" {
+		name = ""
+	}
+	s.count(name, reason)
+}
+
+func (s *Sources) count(name, outcome string) {
+	s.webhooks.WithLabelValues(name, outcome).Inc()
+	s.refusals.record(name, outcome)
 }
 
 func webhookOutcome(res *writv1.SubmitResponse, err error) string {
@@ -34,7 +58,7 @@ func webhookOutcome(res *writv1.SubmitResponse, err error) string {
 	case err != nil:
 		return failed
 	case res == nil:
-		return "ignored"
+		return ignored
 	case res.GetReplayed():
 		return "replayed"
 	case res.GetRejection() != nil:
@@ -88,8 +112,9 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		}
 		d, _ := s.definition(state, name)
 		if d.verifier != nil { // a webhook source: export 0, so that its first refused webhook shows as an increase
-			s.webhooks.WithLabelValues(name, unsigned)
-			s.webhooks.WithLabelValues(name, failed)
+			for _, alert := range refusalAlerts() {
+				s.webhooks.WithLabelValues(name, alert.outcome)
+			}
 		}
 		in := &sourcev1.Intake{}
 		leads := s.cfg.Leads(d.intake) && s.read(ctx, d.intake, writv1.Consistency_STALE, nil, in) == nil

@@ -113,6 +113,9 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 				continue
 			}
 		}
+		if d.holdsWebhooks() && !state.GetSources()[name].GetPaused() {
+			s.finishHeld(ctx, name)
+		}
 		if d.system == "webhook" || state.GetSources()[name].GetPaused() {
 			return
 		}

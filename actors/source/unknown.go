@@ -10,7 +10,7 @@ import (
 )
 
 // OutcomeUnknown reports whether a problem's command may have taken effect, because its deferred
-// reply ended without a result. Retrying such a problem can execute the command twice.
+// reply or its webhook's last attempt ended without a result. Retrying such a problem can execute the command twice.
 func OutcomeUnknown(p *sourcev1.Problem) bool {
 	if p != nil && p.OutcomeUnknown != nil {
 		return p.GetOutcomeUnknown()
@@ -31,9 +31,10 @@ func markRejected(p *sourcev1.Problem, rejection *entity.Rejection, active uint3
 
 // mergeReason updates the reason of a stored problem with that of the latest attempt. If the stored problem's
 // outcome is unknown, it stays unknown, because a later failure says nothing about the earlier attempt that
-// may have taken effect.
+// may have taken effect. The exception is an unfinished webhook, whose attempts all have one idempotency key.
 func mergeReason(listed, latest *sourcev1.Problem) {
-	if !OutcomeUnknown(listed) || OutcomeUnknown(latest) {
+	finished := !listed.GetRejected() && latest.GetRejected()
+	if !OutcomeUnknown(listed) || OutcomeUnknown(latest) || finished {
 		listed.Reason, listed.OutcomeUnknown = latest.GetReason(), latest.OutcomeUnknown
 		return
 	}

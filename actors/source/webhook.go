@@ -1,6 +1,7 @@
 package source
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -15,6 +16,7 @@ import (
 	"writ/connectors"
 	"writ/connectors/webhook"
 	"writ/internal/base/commandjson"
+	"writ/internal/base/format"
 	"writ/internal/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -22,13 +24,15 @@ import (
 )
 
 // Receive verifies a webhook and submits its command. Both results are nil if the source ignores the webhook.
-// After an error, the sender is expected to retry.
+// After an error, the sender is expected to retry, unless it is GitHub.
 func (s *Sources) Receive(ctx context.Context, name string, header http.Header, body []byte) (*writv1.SubmitResponse, error) {
 	state := s.cfg.Meta()
 	if state == nil {
+		s.CountRefusal(name, notServing)
 		return nil, errStarting()
 	}
 	if state.GetSources()[name] == nil {
+		s.CountRefusal(name, undefined)
 		if s.Declarations()[name] != "" {
 			// The source is declared in code but not defined yet. Return a temporary error, so that the
 			// sender keeps retrying.
@@ -36,11 +40,12 @@ func (s *Sources) Receive(ctx context.Context, name string, header http.Header, 
 		}
 		return nil, errNoWebhook(name)
 	}
-	res, err := s.receive(ctx, state, name, header, body)
-	outcome := webhookOutcome(res, err)
-	s.webhooks.WithLabelValues(name, outcome).Inc()
-	if outcome == unsigned || outcome == failed {
-		s.refusals.record(name, outcome)
+	res, outcome, err := s.receive(ctx, state, name, header, body)
+	s.count(name, cmp.Or(outcome, webhookOutcome(res, err)))
+	if e, ok := errors.AsType[*entity.Error](err); ok && e.Details[entity.WaitsFor] != "" {
+		// The handler has returned NotYet. Answer with 503, which senders retry. Omit the handler's message,
+		// because the sender is a third party.
+		err = entity.Errorf(entity.NotExecuted, "the entity cannot take it yet").Retry(e.RetryAfter)
 	}
 	return res, err
 }
@@ -49,10 +54,11 @@ func errNoWebhook(name string) error {
 	return entity.Errorf(entity.Denied, "there is no source of webhooks named %.64q", name)
 }
 
-func (s *Sources) receive(ctx context.Context, state *nodev1.MetaState, name string, header http.Header, body []byte) (*writv1.SubmitResponse, error) {
+// receive also returns the outcome for the metric, if the response and the error do not show it.
+func (s *Sources) receive(ctx context.Context, state *nodev1.MetaState, name string, header http.Header, body []byte) (_ *writv1.SubmitResponse, outcome string, _ error) {
 	d, err := s.definition(state, name)
 	if d.system != "webhook" {
-		return nil, errNoWebhook(name)
+		return nil, "", errNoWebhook(name)
 	}
 	var id string
 	if err == nil {
@@ -60,39 +66,73 @@ func (s *Sources) receive(ctx context.Context, state *nodev1.MetaState, name str
 	}
 	switch {
 	case errors.Is(err, webhook.ErrUnsigned):
-		return nil, entity.Errorf(entity.Unauthenticated, "%v", err)
+		return nil, "", entity.Errorf(entity.Unauthenticated, "%v", err)
 	case err != nil: // hide the error from the unauthenticated caller, because it contains file names
-		return nil, entity.Errorf(entity.NotExecuted, `the source does not work on this node: "writ sources check" says why`)
-	case state.GetSources()[name].GetPaused():
-		return nil, entity.Errorf(entity.NotExecuted, "the source is paused").Retry(time.Minute)
+		return nil, "", entity.Errorf(entity.NotExecuted, `the source does not work on this node: "writ sources check" says why`)
 	}
-	h, err := s.deliver(ctx, d, id, connectors.Record{Name: webhookPrefix + id, Body: body, Headers: d.headers(header)})
+	record := connectors.Record{Name: webhookPrefix + id, Body: body, Headers: d.headers(header)}
+	if state.GetSources()[name].GetPaused() {
+		err := entity.Errorf(entity.NotExecuted, "the source is paused").Retry(time.Minute)
+		if d.holdsWebhooks() {
+			outcome = s.listPaused(ctx, d, id, record, err)
+		}
+		return nil, outcome, err
+	}
+	if d.holdsWebhooks() {
+		return s.receiveOnce(ctx, d, id, record)
+	}
+	h, err := s.deliver(ctx, d, id, record, false)
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	// Update the list of problems before answering. If that fails, the sender gets an error and retries.
-	reply := &sourcev1.ReportReply{}
-	if p := h.report.GetProblem(); extended(state) {
-		err = s.submit(ctx, d.intake, "", h.report, reply)
-	} else if p != nil {
-		// Before format 4, the intake (the entity that tracks the source) is told about a webhook only if it
-		// caused a problem. Derive an idempotency key from the webhook's id, so that the problem is listed
-		// only once.
-		key := fmt.Sprintf("%t:%x", p.GetRejected(), sha256.Sum256([]byte(id)))
-		basic := &sourcev1.Problem{Record: p.GetRecord(), Rejected: p.GetRejected(), Reason: p.GetReason(), Content: p.GetContent()}
-		if err = s.submit(ctx, d.intake, key, basic, nil); entity.ReasonOf(err) == entity.KeyReused {
-			err = nil
-		}
+	reply, err := s.report(ctx, d, id, h)
+	if err != nil {
+		return nil, "", h.errUnreported()
 	}
-	switch {
-	case err != nil && h.answer != nil:
-		return nil, entity.Errorf(entity.OutcomeUnknown, "the webhook was processed, but that could not be recorded: send it again")
-	case err != nil:
-		return nil, entity.Errorf(entity.NotExecuted, "the webhook could not be recorded: send it again")
-	case h.answer == nil && reply.GetExecutedBefore():
+	res, err := h.response(reply)
+	return res, "", err
+}
+
+// holdsWebhooks reports whether the source finishes its webhooks itself, because their sender does not retry.
+func (d *definition) holdsWebhooks() bool {
+	return d.verifier != nil && d.verifier.Signature == "github" && d.format >= format.SourceProblems
+}
+
+// report tells the source's intake what has become of a webhook.
+func (s *Sources) report(ctx context.Context, d *definition, id string, h *hook) (*sourcev1.ReportReply, error) {
+	reply, p := &sourcev1.ReportReply{}, h.report.GetProblem()
+	if d.format >= format.SourceProblems {
+		return reply, s.submit(ctx, d.intake, "", h.report, reply)
+	}
+	if p == nil {
+		return reply, nil
+	}
+	// Before format 4, the intake (the entity that tracks the source) is told about a webhook only if it
+	// caused a problem. Derive an idempotency key from the webhook's id, so that the problem is listed
+	// only once.
+	key := fmt.Sprintf("%t:%x", p.GetRejected(), sha256.Sum256([]byte(id)))
+	basic := &sourcev1.Problem{Record: p.GetRecord(), Rejected: p.GetRejected(), Reason: p.GetReason(), Content: p.GetContent()}
+	if err := s.submit(ctx, d.intake, key, basic, nil); entity.ReasonOf(err) != entity.KeyReused {
+		return reply, err
+	}
+	return reply, nil
+}
+
+// response returns what the webhook's sender gets, given the intake's reply to the report.
+func (h *hook) response(reply *sourcev1.ReportReply) (*writv1.SubmitResponse, error) {
+	if h.answer == nil && reply.GetExecutedBefore() {
 		return &writv1.SubmitResponse{Replayed: true}, nil
 	}
 	return h.answer, h.refusal
+}
+
+// errUnreported returns what the webhook's sender gets if the report has failed.
+func (h *hook) errUnreported() error {
+	if h.answer != nil {
+		return entity.Errorf(entity.OutcomeUnknown, "the webhook was processed, but that could not be recorded: send it again")
+	}
+	return entity.Errorf(entity.NotExecuted, "the webhook could not be recorded: send it again")
 }
 
 var credentialHeader = regexp.MustCompile(`auth|cookie|signature|hmac|token|secret|password|key|jwt|cert`)
@@ -124,20 +164,34 @@ type hook struct {
 	report  *sourcev1.Report
 }
 
-// deliver submits the command of a webhook. It returns an error only for a temporary failure.
-func (s *Sources) deliver(ctx context.Context, d *definition, id string, record connectors.Record) (*hook, error) {
+// translate converts a webhook to its command, within the node's limit on memory.
+func (s *Sources) translate(d *definition, record connectors.Record) (translation, error) {
 	leave, err := s.cfg.Service.Admit(commandjson.Cost(record.Body))
-	var t translation
-	if err == nil {
-		if t, err = d.translate(record, s.cfg.Limits); err != nil {
-			err = invalid(err)
-		}
-		leave()
+	if err != nil {
+		return translation{}, err
 	}
-	key, original := webhookKey(d.intake.ID, id, t.key), storedRecord(record, s.cfg.Limits)
-	if original != nil {
-		original.WebhookId = []byte(id)
+	defer leave()
+	t, err := d.translate(record, s.cfg.Limits)
+	if err != nil {
+		return t, invalid(err)
 	}
+	return t, nil
+}
+
+// storedWebhook is [storedRecord] for a webhook.
+func (s *Sources) storedWebhook(id string, record connectors.Record) *sourcev1.Record {
+	stored := storedRecord(record, s.cfg.Limits)
+	if stored != nil {
+		stored.WebhookId = []byte(id)
+	}
+	return stored
+}
+
+// deliver submits the command of a webhook. It returns an error only for a temporary failure. With noWait, a pending
+// reply is such a failure.
+func (s *Sources) deliver(ctx context.Context, d *definition, id string, record connectors.Record, noWait bool) (*hook, error) {
+	t, err := s.translate(d, record)
+	key, original := webhookKey(d.intake.ID, id, t.key), s.storedWebhook(id, record)
 	h := &hook{report: &sourcev1.Report{Retention: d.retention, Outcome: sourcev1.Report_IGNORED, Identity: webhookIdentity(id), Key: t.scopedKey(key)}}
 	if err == nil && t.route == nil {
 		return h, nil
@@ -145,7 +199,7 @@ func (s *Sources) deliver(ctx context.Context, d *definition, id string, record 
 	if err == nil {
 		h.command = d.carried(t, record.Name)
 		h.command.Original = original
-		h.answer, err = s.send(ctx, d.intake, key, h.command)
+		h.answer, err = s.send(ctx, d.intake, key, h.command, noWait)
 	}
 	if err != nil && !unreadable(err) {
 		return nil, err
@@ -209,19 +263,14 @@ func webhookKey(source, id, key string) string {
 	return source + "/" + key
 }
 
-func (s *Sources) send(ctx context.Context, intake entity.Ref, key string, c *sourcev1.Command) (*writv1.SubmitResponse, error) {
+func (s *Sources) send(ctx context.Context, intake entity.Ref, key string, c *sourcev1.Command, noWait bool) (*writv1.SubmitResponse, error) {
 	res, err := s.cfg.Service.SubmitAs(ctx, intake.Tenant, entity.Caller{Source: intake.ID}, &writv1.SubmitRequest{
-		Entity: &writv1.EntityRef{Kind: c.GetKind(), Id: c.GetId()}, IdempotencyKey: key, Command: c.GetCommand(),
+		Entity: &writv1.EntityRef{Kind: c.GetKind(), Id: c.GetId()}, IdempotencyKey: key, Command: c.GetCommand(), NoWait: noWait,
 	})
 	// Report a cancelled key as an invalid request. The usual HTTP status for a cancelled key, 410, would
 	// make the sender stop permanently.
 	if entity.ReasonOf(err) == entity.Cancelled {
 		err = entity.Errorf(entity.Invalid, "its key was cancelled")
-	}
-	if e, ok := errors.AsType[*entity.Error](err); ok && e.Details[entity.WaitsFor] != "" {
-		// The handler has returned NotYet. Answer with 503, which senders retry. Omit the handler's message,
-		// because the sender is a third party.
-		err = entity.Errorf(entity.NotExecuted, "the entity cannot take it yet").Retry(e.RetryAfter)
 	}
 	return res, err
 }

@@ -104,6 +104,9 @@ func printSource(out io.Writer, res *sourcev1.StatusResponse) error {
 		fmt.Fprintf(out, ", %s", count(int(n), "duplicate"))
 	}
 	fmt.Fprintln(out)
+	if held := res.GetHeldWebhooks(); held > 0 {
+		fmt.Fprintln(out, count(int(held), "webhook"), "not finished yet")
+	}
 	if res.RemainingRecords != nil {
 		fmt.Fprintln(out, count(int(res.GetRemainingRecords()), "record"), "remaining")
 	}

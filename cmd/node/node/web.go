@@ -108,7 +108,7 @@ func (n *Node) openWeb(health *http.ServeMux) error {
 	n.cfg.Web.serveProfiles(health, api)
 	n.openTenants(api.Connections())
 	shared, own := n.cfg.apiPlace()
-	first, hooks := httpapi.Port{Commands: shared, Other: health}, httpapi.Port{Webhooks: n.sources.Receive}
+	first, hooks := httpapi.Port{Commands: shared, Other: health}, httpapi.Port{Webhooks: n.sources}
 	if n.cfg.Web.Hooks == "" {
 		first.Webhooks = hooks.Webhooks
 	}

@@ -547,8 +547,10 @@ groups:
           runbook: docs/operate/alerts.md#writsourceproblems
           summary: Records of source {{ $labels.source }} were unreadable or rejected
       - alert: WritWebhooksRefused
-        # Not for a single one: senders retry, and scanners try any open port.
-        expr: sum by (job, namespace, cluster, source, outcome) (increase(writ_source_webhooks_total{outcome=~"unsigned|failed"}[1h])) > 3
+        # Senders retry, and scanners try any open port. A single one counts only if no retry will bring it.
+        expr: >-
+          sum by (job, namespace, cluster, source, outcome) (increase(writ_source_webhooks_total{outcome=~"unsigned|failed"}[1h])) > 3
+          or sum by (job, namespace, cluster, source, outcome) (increase(writ_source_webhooks_total{outcome=~"too_large|unrecorded",source!=""}[1h])) > 0
         labels: {severity: ticket}
         annotations:
           runbook: docs/operate/alerts.md#writwebhooksrefused

@@ -107,13 +107,7 @@ func (a *API) Server(p Port) *http.Server {
 		case r.URL.Path == workerproto.Path && a.cfg.Workers != nil:
 			a.worker(w, r, p)
 		case first == "in" && p.Webhooks != nil:
-			a.serve(w, r, func(r *http.Request) error {
-				err := a.webhook(w, r, p.Webhooks, rest)
-				if err == nil { // its signature was valid
-					conn.ClaimForWebhooks()
-				}
-				return err
-			})
+			a.serveWebhook(w, r, p.Webhooks, rest)
 		case p.Other != nil:
 			p.Other.ServeHTTP(w, r)
 		default:

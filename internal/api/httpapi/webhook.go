@@ -8,14 +8,36 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Receiver verifies a webhook for the named source and executes its command. It returns nil and no error for
-// a webhook that the source ignores.
-type Receiver func(ctx context.Context, source string, header http.Header, body []byte) (*writv1.SubmitResponse, error)
+// Receiver takes the webhooks of sources.
+type Receiver interface {
+	// Receive verifies a webhook for the named source and executes its command. It returns nil and no error for
+	// a webhook that the source ignores.
+	Receive(ctx context.Context, source string, header http.Header, body []byte) (*writv1.SubmitResponse, error)
+	// CountRefusal counts a request that has not reached Receive.
+	CountRefusal(source, reason string)
+}
+
+// serveWebhook serves a request under /in/.
+func (a *API) serveWebhook(w http.ResponseWriter, r *http.Request, receiver Receiver, source string) {
+	served := false
+	a.serve(w, r, func(r *http.Request) error {
+		served = true
+		err := a.webhook(w, r, receiver, source)
+		if err == nil { // its signature was valid
+			connOf(r).ClaimForWebhooks()
+		}
+		return err
+	})
+	if !served {
+		receiver.CountRefusal(source, "not_serving")
+	}
+}
 
 // webhook serves a webhook. It checks neither a token nor the Origin header, because the signature
 // authenticates the request.
-func (a *API) webhook(w http.ResponseWriter, r *http.Request, receive Receiver, source string) error {
+func (a *API) webhook(w http.ResponseWriter, r *http.Request, receiver Receiver, source string) error {
 	if r.Method != http.MethodPost {
+		receiver.CountRefusal(source, "wrong_method")
 		w.Header().Set("Allow", http.MethodPost)
 		return invalid(http.StatusMethodNotAllowed, "webhooks go to POST /in/{source}")
 	}
@@ -23,13 +45,19 @@ func (a *API) webhook(w http.ResponseWriter, r *http.Request, receive Receiver, 
 	// checked only after the whole body has been read.
 	const maxBytes = 1 << 20
 	body, err := readBody(r, "", maxBytes)
-	if entity.ReasonOf(err) == entity.TooLarge {
-		err = entity.Errorf(entity.TooLarge, "a webhook has at most %d bytes", maxBytes)
-	}
-	if err != nil {
+	switch {
+	case err == nil:
+	case entity.ReasonOf(err) == entity.TooLarge:
+		receiver.CountRefusal(source, "too_large")
+		return entity.Errorf(entity.TooLarge, "a webhook has at most %d bytes", maxBytes)
+	case entity.ReasonOf(err) == entity.NotExecuted:
+		receiver.CountRefusal(source, "incomplete")
+		return err
+	default:
+		receiver.CountRefusal(source, "compressed")
 		return err
 	}
-	res, err := receive(r.Context(), source, r.Header, body)
+	res, err := receiver.Receive(r.Context(), source, r.Header, body)
 	if err != nil {
 		return err
 	}

@@ -32,6 +32,7 @@ export const source = {
         Type: status.type,
         Records: `${count(commands, "command")}, ${number(ignored)} ignored, ${count(duplicates, "duplicate")}`,
         Remaining: status.remaining_records !== undefined && count(status.remaining_records, "record"),
+        "Not finished yet": status.held_webhooks > 0 && count(status.held_webhooks, "webhook"),
         Problems: `${number(list?.open)} open, ${number(list?.stored)} listed, ${number(list?.expired)} expired unresolved`,
         Positions: Object.keys(positions).length > 0 && Object.entries(positions).map(([stream, at]) => h("p", `${stream} is at ${at}`)),
       })),

@@ -208,8 +208,10 @@ type StatusResponse struct {
 	Stopped bool `protobuf:"varint,5,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	// The records that the source has yet to read. It is unset while the source does not read.
 	RemainingRecords *uint64 `protobuf:"varint,6,opt,name=remaining_records,json=remainingRecords,proto3,oneof" json:"remaining_records,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The webhooks that the source holds and attempts again, because their sender does not retry.
+	HeldWebhooks  uint64 `protobuf:"varint,7,opt,name=held_webhooks,json=heldWebhooks,proto3" json:"held_webhooks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
@@ -280,6 +282,13 @@ func (x *StatusResponse) GetStopped() bool {
 func (x *StatusResponse) GetRemainingRecords() uint64 {
 	if x != nil && x.RemainingRecords != nil {
 		return *x.RemainingRecords
+	}
+	return 0
+}
+
+func (x *StatusResponse) GetHeldWebhooks() uint64 {
+	if x != nil {
+		return x.HeldWebhooks
 	}
 	return 0
 }
@@ -1661,6 +1670,117 @@ func (x *ReportReply) GetExecutedBefore() bool {
 	return false
 }
 
+// Hold is a command for an intake: keep a webhook that is not finished, because its sender does not retry.
+// Version 0.11.0 refuses it.
+type Hold struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Retention *Retention             `protobuf:"bytes,1,opt,name=retention,proto3" json:"retention,omitempty"`
+	// Its field "retries" is 0 while its request may be running. If "at" is set, the command only updates a
+	// webhook that is still held. If "outcome_unknown" is unset, the earlier value stays.
+	Webhook *Problem `protobuf:"bytes,2,opt,name=webhook,proto3" json:"webhook,omitempty"`
+	// Its command has begun, and the reply is pending.
+	Running       bool `protobuf:"varint,3,opt,name=running,proto3" json:"running,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Hold) Reset() {
+	*x = Hold{}
+	mi := &file_writ_source_v1_source_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Hold) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Hold) ProtoMessage() {}
+
+func (x *Hold) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_source_v1_source_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Hold.ProtoReflect.Descriptor instead.
+func (*Hold) Descriptor() ([]byte, []int) {
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *Hold) GetRetention() *Retention {
+	if x != nil {
+		return x.Retention
+	}
+	return nil
+}
+
+func (x *Hold) GetWebhook() *Problem {
+	if x != nil {
+		return x.Webhook
+	}
+	return nil
+}
+
+func (x *Hold) GetRunning() bool {
+	if x != nil {
+		return x.Running
+	}
+	return false
+}
+
+// ListHeld is a query for an intake. The answer is Problems.
+type ListHeld struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// List only this webhook, with its record. Otherwise all are listed, with only "identity", "at" and "retries".
+	Identity      []byte `protobuf:"bytes,1,opt,name=identity,proto3" json:"identity,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListHeld) Reset() {
+	*x = ListHeld{}
+	mi := &file_writ_source_v1_source_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListHeld) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListHeld) ProtoMessage() {}
+
+func (x *ListHeld) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_source_v1_source_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListHeld.ProtoReflect.Descriptor instead.
+func (*ListHeld) Descriptor() ([]byte, []int) {
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *ListHeld) GetIdentity() []byte {
+	if x != nil {
+		return x.Identity
+	}
+	return nil
+}
+
 // Retried is a command for an intake: the result of passing a problem's record
 // through the current routes. If neither a command nor a problem is set, the
 // routes ignore the record.
@@ -1677,7 +1797,7 @@ type Retried struct {
 
 func (x *Retried) Reset() {
 	*x = Retried{}
-	mi := &file_writ_source_v1_source_proto_msgTypes[18]
+	mi := &file_writ_source_v1_source_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1689,7 +1809,7 @@ func (x *Retried) String() string {
 func (*Retried) ProtoMessage() {}
 
 func (x *Retried) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_source_v1_source_proto_msgTypes[18]
+	mi := &file_writ_source_v1_source_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1702,7 +1822,7 @@ func (x *Retried) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retried.ProtoReflect.Descriptor instead.
 func (*Retried) Descriptor() ([]byte, []int) {
-	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{18}
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Retried) GetNumber() uint64 {
@@ -1743,7 +1863,7 @@ type Resolved struct {
 
 func (x *Resolved) Reset() {
 	*x = Resolved{}
-	mi := &file_writ_source_v1_source_proto_msgTypes[19]
+	mi := &file_writ_source_v1_source_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1755,7 +1875,7 @@ func (x *Resolved) String() string {
 func (*Resolved) ProtoMessage() {}
 
 func (x *Resolved) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_source_v1_source_proto_msgTypes[19]
+	mi := &file_writ_source_v1_source_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1768,7 +1888,7 @@ func (x *Resolved) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resolved.ProtoReflect.Descriptor instead.
 func (*Resolved) Descriptor() ([]byte, []int) {
-	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{19}
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Resolved) GetNumber() uint64 {
@@ -1790,7 +1910,7 @@ type Forget struct {
 
 func (x *Forget) Reset() {
 	*x = Forget{}
-	mi := &file_writ_source_v1_source_proto_msgTypes[20]
+	mi := &file_writ_source_v1_source_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1802,7 +1922,7 @@ func (x *Forget) String() string {
 func (*Forget) ProtoMessage() {}
 
 func (x *Forget) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_source_v1_source_proto_msgTypes[20]
+	mi := &file_writ_source_v1_source_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1815,7 +1935,7 @@ func (x *Forget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forget.ProtoReflect.Descriptor instead.
 func (*Forget) Descriptor() ([]byte, []int) {
-	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{20}
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Forget) GetRetention() *Retention {
@@ -1848,7 +1968,7 @@ type Sweep struct {
 
 func (x *Sweep) Reset() {
 	*x = Sweep{}
-	mi := &file_writ_source_v1_source_proto_msgTypes[21]
+	mi := &file_writ_source_v1_source_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1860,7 +1980,7 @@ func (x *Sweep) String() string {
 func (*Sweep) ProtoMessage() {}
 
 func (x *Sweep) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_source_v1_source_proto_msgTypes[21]
+	mi := &file_writ_source_v1_source_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1873,7 +1993,7 @@ func (x *Sweep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sweep.ProtoReflect.Descriptor instead.
 func (*Sweep) Descriptor() ([]byte, []int) {
-	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{21}
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{23}
 }
 
 // ListProblems is a query for an intake. The answer is Problems.
@@ -1889,7 +2009,7 @@ type ListProblems struct {
 
 func (x *ListProblems) Reset() {
 	*x = ListProblems{}
-	mi := &file_writ_source_v1_source_proto_msgTypes[22]
+	mi := &file_writ_source_v1_source_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1901,7 +2021,7 @@ func (x *ListProblems) String() string {
 func (*ListProblems) ProtoMessage() {}
 
 func (x *ListProblems) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_source_v1_source_proto_msgTypes[22]
+	mi := &file_writ_source_v1_source_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1914,7 +2034,7 @@ func (x *ListProblems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListProblems.ProtoReflect.Descriptor instead.
 func (*ListProblems) Descriptor() ([]byte, []int) {
-	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{22}
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListProblems) GetFrom() uint64 {
@@ -1943,7 +2063,7 @@ type SeenKey struct {
 
 func (x *SeenKey) Reset() {
 	*x = SeenKey{}
-	mi := &file_writ_source_v1_source_proto_msgTypes[23]
+	mi := &file_writ_source_v1_source_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1955,7 +2075,7 @@ func (x *SeenKey) String() string {
 func (*SeenKey) ProtoMessage() {}
 
 func (x *SeenKey) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_source_v1_source_proto_msgTypes[23]
+	mi := &file_writ_source_v1_source_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1968,7 +2088,7 @@ func (x *SeenKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeenKey.ProtoReflect.Descriptor instead.
 func (*SeenKey) Descriptor() ([]byte, []int) {
-	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{23}
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SeenKey) GetFingerprint() []byte {
@@ -1995,7 +2115,7 @@ type Record_Header struct {
 
 func (x *Record_Header) Reset() {
 	*x = Record_Header{}
-	mi := &file_writ_source_v1_source_proto_msgTypes[28]
+	mi := &file_writ_source_v1_source_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2007,7 +2127,7 @@ func (x *Record_Header) String() string {
 func (*Record_Header) ProtoMessage() {}
 
 func (x *Record_Header) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_source_v1_source_proto_msgTypes[28]
+	mi := &file_writ_source_v1_source_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2044,14 +2164,15 @@ const file_writ_source_v1_source_proto_rawDesc = "" +
 	"\x1bwrit/source/v1/source.proto\x12\x0ewrit.source.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"7\n" +
 	"\rStatusRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
-	"\x04from\x18\x02 \x01(\x04R\x04from\"\x83\x02\n" +
+	"\x04from\x18\x02 \x01(\x04R\x04from\"\xa8\x02\n" +
 	"\x0eStatusResponse\x12.\n" +
 	"\x06intake\x18\x01 \x01(\v2\x16.writ.source.v1.IntakeR\x06intake\x123\n" +
 	"\bproblems\x18\x02 \x03(\v2\x17.writ.source.v1.ProblemR\bproblems\x12\x12\n" +
 	"\x04type\x18\x03 \x01(\tR\x04type\x12\x16\n" +
 	"\x06paused\x18\x04 \x01(\bR\x06paused\x12\x18\n" +
 	"\astopped\x18\x05 \x01(\bR\astopped\x120\n" +
-	"\x11remaining_records\x18\x06 \x01(\x04H\x00R\x10remainingRecords\x88\x01\x01B\x14\n" +
+	"\x11remaining_records\x18\x06 \x01(\x04H\x00R\x10remainingRecords\x88\x01\x01\x12#\n" +
+	"\rheld_webhooks\x18\a \x01(\x04R\fheldWebhooksB\x14\n" +
 	"\x12_remaining_records\"c\n" +
 	"\fRetryRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
@@ -2208,7 +2329,13 @@ const file_writ_source_v1_source_proto_rawDesc = "" +
 	"\n" +
 	"UNREADABLE\x10\x04\"6\n" +
 	"\vReportReply\x12'\n" +
-	"\x0fexecuted_before\x18\x01 \x01(\bR\x0eexecutedBefore\"\xa1\x01\n" +
+	"\x0fexecuted_before\x18\x01 \x01(\bR\x0eexecutedBefore\"\x8c\x01\n" +
+	"\x04Hold\x127\n" +
+	"\tretention\x18\x01 \x01(\v2\x19.writ.source.v1.RetentionR\tretention\x121\n" +
+	"\awebhook\x18\x02 \x01(\v2\x17.writ.source.v1.ProblemR\awebhook\x12\x18\n" +
+	"\arunning\x18\x03 \x01(\bR\arunning\"&\n" +
+	"\bListHeld\x12\x1a\n" +
+	"\bidentity\x18\x01 \x01(\fR\bidentity\"\xa1\x01\n" +
 	"\aRetried\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x18\n" +
 	"\aretries\x18\x02 \x01(\rR\aretries\x121\n" +
@@ -2246,7 +2373,7 @@ func file_writ_source_v1_source_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_source_v1_source_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_writ_source_v1_source_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_writ_source_v1_source_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_writ_source_v1_source_proto_goTypes = []any{
 	(Problem_State)(0),            // 0: writ.source.v1.Problem.State
 	(Report_Outcome)(0),           // 1: writ.source.v1.Report.Outcome
@@ -2268,65 +2395,69 @@ var file_writ_source_v1_source_proto_goTypes = []any{
 	(*Problems)(nil),              // 17: writ.source.v1.Problems
 	(*Report)(nil),                // 18: writ.source.v1.Report
 	(*ReportReply)(nil),           // 19: writ.source.v1.ReportReply
-	(*Retried)(nil),               // 20: writ.source.v1.Retried
-	(*Resolved)(nil),              // 21: writ.source.v1.Resolved
-	(*Forget)(nil),                // 22: writ.source.v1.Forget
-	(*Sweep)(nil),                 // 23: writ.source.v1.Sweep
-	(*ListProblems)(nil),          // 24: writ.source.v1.ListProblems
-	(*SeenKey)(nil),               // 25: writ.source.v1.SeenKey
-	nil,                           // 26: writ.source.v1.SeekResponse.BeforeEntry
-	nil,                           // 27: writ.source.v1.SeekResponse.AfterEntry
-	nil,                           // 28: writ.source.v1.Intake.PositionsEntry
-	nil,                           // 29: writ.source.v1.Batch.PositionsEntry
-	(*Record_Header)(nil),         // 30: writ.source.v1.Record.Header
-	(*timestamppb.Timestamp)(nil), // 31: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 32: google.protobuf.Duration
-	(*anypb.Any)(nil),             // 33: google.protobuf.Any
+	(*Hold)(nil),                  // 20: writ.source.v1.Hold
+	(*ListHeld)(nil),              // 21: writ.source.v1.ListHeld
+	(*Retried)(nil),               // 22: writ.source.v1.Retried
+	(*Resolved)(nil),              // 23: writ.source.v1.Resolved
+	(*Forget)(nil),                // 24: writ.source.v1.Forget
+	(*Sweep)(nil),                 // 25: writ.source.v1.Sweep
+	(*ListProblems)(nil),          // 26: writ.source.v1.ListProblems
+	(*SeenKey)(nil),               // 27: writ.source.v1.SeenKey
+	nil,                           // 28: writ.source.v1.SeekResponse.BeforeEntry
+	nil,                           // 29: writ.source.v1.SeekResponse.AfterEntry
+	nil,                           // 30: writ.source.v1.Intake.PositionsEntry
+	nil,                           // 31: writ.source.v1.Batch.PositionsEntry
+	(*Record_Header)(nil),         // 32: writ.source.v1.Record.Header
+	(*timestamppb.Timestamp)(nil), // 33: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 34: google.protobuf.Duration
+	(*anypb.Any)(nil),             // 35: google.protobuf.Any
 }
 var file_writ_source_v1_source_proto_depIdxs = []int32{
 	10, // 0: writ.source.v1.StatusResponse.intake:type_name -> writ.source.v1.Intake
 	16, // 1: writ.source.v1.StatusResponse.problems:type_name -> writ.source.v1.Problem
 	16, // 2: writ.source.v1.RetryResponse.problems:type_name -> writ.source.v1.Problem
-	26, // 3: writ.source.v1.SeekResponse.before:type_name -> writ.source.v1.SeekResponse.BeforeEntry
-	27, // 4: writ.source.v1.SeekResponse.after:type_name -> writ.source.v1.SeekResponse.AfterEntry
-	28, // 5: writ.source.v1.Intake.positions:type_name -> writ.source.v1.Intake.PositionsEntry
-	31, // 6: writ.source.v1.Intake.last_problem_at:type_name -> google.protobuf.Timestamp
+	28, // 3: writ.source.v1.SeekResponse.before:type_name -> writ.source.v1.SeekResponse.BeforeEntry
+	29, // 4: writ.source.v1.SeekResponse.after:type_name -> writ.source.v1.SeekResponse.AfterEntry
+	30, // 5: writ.source.v1.Intake.positions:type_name -> writ.source.v1.Intake.PositionsEntry
+	33, // 6: writ.source.v1.Intake.last_problem_at:type_name -> google.protobuf.Timestamp
 	11, // 7: writ.source.v1.Intake.retention:type_name -> writ.source.v1.Retention
 	12, // 8: writ.source.v1.Intake.list:type_name -> writ.source.v1.ProblemList
-	31, // 9: writ.source.v1.Intake.key_clock_at:type_name -> google.protobuf.Timestamp
-	32, // 10: writ.source.v1.Retention.problems:type_name -> google.protobuf.Duration
-	32, // 11: writ.source.v1.Retention.keys:type_name -> google.protobuf.Duration
-	31, // 12: writ.source.v1.ProblemList.created_at:type_name -> google.protobuf.Timestamp
-	29, // 13: writ.source.v1.Batch.positions:type_name -> writ.source.v1.Batch.PositionsEntry
+	33, // 9: writ.source.v1.Intake.key_clock_at:type_name -> google.protobuf.Timestamp
+	34, // 10: writ.source.v1.Retention.problems:type_name -> google.protobuf.Duration
+	34, // 11: writ.source.v1.Retention.keys:type_name -> google.protobuf.Duration
+	33, // 12: writ.source.v1.ProblemList.created_at:type_name -> google.protobuf.Timestamp
+	31, // 13: writ.source.v1.Batch.positions:type_name -> writ.source.v1.Batch.PositionsEntry
 	14, // 14: writ.source.v1.Batch.commands:type_name -> writ.source.v1.Command
 	16, // 15: writ.source.v1.Batch.problems:type_name -> writ.source.v1.Problem
-	33, // 16: writ.source.v1.Command.command:type_name -> google.protobuf.Any
+	35, // 16: writ.source.v1.Command.command:type_name -> google.protobuf.Any
 	15, // 17: writ.source.v1.Command.original:type_name -> writ.source.v1.Record
-	30, // 18: writ.source.v1.Record.headers:type_name -> writ.source.v1.Record.Header
-	31, // 19: writ.source.v1.Problem.at:type_name -> google.protobuf.Timestamp
+	32, // 18: writ.source.v1.Record.headers:type_name -> writ.source.v1.Record.Header
+	33, // 19: writ.source.v1.Problem.at:type_name -> google.protobuf.Timestamp
 	0,  // 20: writ.source.v1.Problem.state:type_name -> writ.source.v1.Problem.State
-	31, // 21: writ.source.v1.Problem.updated_at:type_name -> google.protobuf.Timestamp
+	33, // 21: writ.source.v1.Problem.updated_at:type_name -> google.protobuf.Timestamp
 	15, // 22: writ.source.v1.Problem.original:type_name -> writ.source.v1.Record
 	16, // 23: writ.source.v1.Problems.problems:type_name -> writ.source.v1.Problem
 	11, // 24: writ.source.v1.Report.retention:type_name -> writ.source.v1.Retention
 	1,  // 25: writ.source.v1.Report.outcome:type_name -> writ.source.v1.Report.Outcome
 	16, // 26: writ.source.v1.Report.problem:type_name -> writ.source.v1.Problem
-	14, // 27: writ.source.v1.Retried.command:type_name -> writ.source.v1.Command
-	16, // 28: writ.source.v1.Retried.problem:type_name -> writ.source.v1.Problem
-	11, // 29: writ.source.v1.Forget.retention:type_name -> writ.source.v1.Retention
-	2,  // 30: writ.source.v1.SourceService.Status:input_type -> writ.source.v1.StatusRequest
-	4,  // 31: writ.source.v1.SourceService.Retry:input_type -> writ.source.v1.RetryRequest
-	6,  // 32: writ.source.v1.SourceService.Forget:input_type -> writ.source.v1.ForgetRequest
-	8,  // 33: writ.source.v1.SourceService.Seek:input_type -> writ.source.v1.SeekRequest
-	3,  // 34: writ.source.v1.SourceService.Status:output_type -> writ.source.v1.StatusResponse
-	5,  // 35: writ.source.v1.SourceService.Retry:output_type -> writ.source.v1.RetryResponse
-	7,  // 36: writ.source.v1.SourceService.Forget:output_type -> writ.source.v1.ForgetResponse
-	9,  // 37: writ.source.v1.SourceService.Seek:output_type -> writ.source.v1.SeekResponse
-	34, // [34:38] is the sub-list for method output_type
-	30, // [30:34] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	11, // 27: writ.source.v1.Hold.retention:type_name -> writ.source.v1.Retention
+	16, // 28: writ.source.v1.Hold.webhook:type_name -> writ.source.v1.Problem
+	14, // 29: writ.source.v1.Retried.command:type_name -> writ.source.v1.Command
+	16, // 30: writ.source.v1.Retried.problem:type_name -> writ.source.v1.Problem
+	11, // 31: writ.source.v1.Forget.retention:type_name -> writ.source.v1.Retention
+	2,  // 32: writ.source.v1.SourceService.Status:input_type -> writ.source.v1.StatusRequest
+	4,  // 33: writ.source.v1.SourceService.Retry:input_type -> writ.source.v1.RetryRequest
+	6,  // 34: writ.source.v1.SourceService.Forget:input_type -> writ.source.v1.ForgetRequest
+	8,  // 35: writ.source.v1.SourceService.Seek:input_type -> writ.source.v1.SeekRequest
+	3,  // 36: writ.source.v1.SourceService.Status:output_type -> writ.source.v1.StatusResponse
+	5,  // 37: writ.source.v1.SourceService.Retry:output_type -> writ.source.v1.RetryResponse
+	7,  // 38: writ.source.v1.SourceService.Forget:output_type -> writ.source.v1.ForgetResponse
+	9,  // 39: writ.source.v1.SourceService.Seek:output_type -> writ.source.v1.SeekResponse
+	36, // [36:40] is the sub-list for method output_type
+	32, // [32:36] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_writ_source_v1_source_proto_init() }
@@ -2345,7 +2476,7 @@ func file_writ_source_v1_source_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_source_v1_source_proto_rawDesc), len(file_writ_source_v1_source_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   29,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1,0 +1,123 @@
+package source
+
+import (
+	"fmt"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	sourcev1 "writ/proto/writ/source/v1"
+)
+
+// An intake holds the unfinished webhooks of a sender that does not retry, while its leader attempts them. They are no
+// problems, because a running saga is a normal wait. Each has a timer that lists it if nothing finishes it. The timer's
+// command is a Report, which version 0.11.0 handles too, so a rollback hides no webhook.
+const (
+	// These tables are keyed by the webhook's identity.
+	heldTable       entity.Table[*sourcev1.Problem] = "held"
+	heldRecordTable entity.Table[*sourcev1.Record]  = "held-records"
+
+	// A webhook that would exceed one of these limits is listed at once.
+	maxHeld      = 1000
+	maxHeldBytes = 64 << 20
+
+	// holdTime is how long a webhook is held after it has arrived, or was last seen running. Every kind's window
+	// is longer, because it covers twice the tolerance of a signature.
+	holdTime = 5 * time.Minute
+)
+
+func heldTimer(identity []byte) string { return fmt.Sprintf("list webhook %x", identity) }
+
+// hold stores an unfinished webhook, or updates it after an attempt.
+func (in *intake) hold(h *sourcev1.Hold) error {
+	in.configure(h.GetRetention())
+	latest := h.GetWebhook()
+	key := string(latest.GetIdentity())
+	held, found := heldTable.Get(in.c, key)
+	switch {
+	case found:
+	case latest.GetAt() != nil, in.seenKey(latest.GetIdentity()) != nil: // it has been finished or listed meanwhile
+		return nil
+	case latest.GetOriginal() == nil || !in.canHold(proto.Size(latest)):
+		in.addOrUpdate(in.find(latest.GetIdentity()), latest)
+		return nil
+	default:
+		held = proto.CloneOf(latest)
+		held.At, held.UpdatedAt = in.now(), in.now()
+		held.Size = uint64(proto.Size(latest))
+		held.Original = nil
+		heldRecordTable.Put(in.c, key, latest.GetOriginal())
+	}
+	held.Reason = latest.GetReason()
+	held.Retries = max(held.GetRetries(), latest.GetRetries())
+	if latest.OutcomeUnknown != nil {
+		held.OutcomeUnknown = latest.OutcomeUnknown
+	}
+	if h.GetRunning() {
+		held.UpdatedAt = in.now()
+	}
+	heldTable.Put(in.c, key, held)
+	in.c.SetTimer(heldTimer(held.GetIdentity()), entity.Timer{At: held.GetUpdatedAt().AsTime().Add(holdTime), Command: listing(in.GetRetention(), held)})
+	return nil
+}
+
+func (in *intake) canHold(size int) bool {
+	count, bytes := 1, uint64(size)
+	for _, held := range heldTable.Range(in.c, "", "") {
+		count++
+		bytes += held.GetSize()
+	}
+	return count <= maxHeld && bytes <= maxHeldBytes
+}
+
+// listing returns the command that lists an unfinished webhook as a problem.
+func listing(retention *sourcev1.Retention, webhook *sourcev1.Problem) *sourcev1.Report {
+	return &sourcev1.Report{
+		Retention: retention, Outcome: sourcev1.Report_UNREADABLE, Identity: webhook.GetIdentity(),
+		Problem: &sourcev1.Problem{
+			Record: webhook.GetRecord(), Reason: webhook.GetReason(), Content: webhook.GetContent(), OutcomeUnknown: webhook.OutcomeUnknown,
+			Original: webhook.GetOriginal(), Identity: webhook.GetIdentity(),
+		},
+	}
+}
+
+// release removes the held webhook that a report is about, and reports whether there was one. If the report lists the
+// webhook, its problem gets the record, and the doubt of an earlier attempt.
+func (in *intake) release(r *sourcev1.Report) bool {
+	key := string(r.GetIdentity())
+	if key == "" {
+		return false
+	}
+	held, found := heldTable.Get(in.c, key)
+	if !found {
+		return false
+	}
+	if p := r.GetProblem(); r.GetOutcome() == sourcev1.Report_UNREADABLE {
+		if p.GetOriginal() == nil {
+			p.Original, _ = heldRecordTable.Get(in.c, key)
+		}
+		if p.OutcomeUnknown == nil {
+			p.OutcomeUnknown = held.OutcomeUnknown
+		}
+	}
+	heldTable.Delete(in.c, key)
+	heldRecordTable.Delete(in.c, key)
+	in.c.CancelTimer(heldTimer(r.GetIdentity()))
+	return true
+}
+
+func listHeld(c *entity.Context, _ *sourcev1.Intake, q *sourcev1.ListHeld) (*sourcev1.Problems, error) {
+	res := &sourcev1.Problems{}
+	if key := string(q.GetIdentity()); key != "" {
+		if p, ok := heldTable.Get(c, key); ok {
+			p.Original, _ = heldRecordTable.Get(c, key)
+			res.Problems = append(res.Problems, p)
+		}
+		return res, nil
+	}
+	for _, p := range heldTable.Range(c, "", "") {
+		res.Problems = append(res.Problems, &sourcev1.Problem{Identity: p.GetIdentity(), At: p.GetAt(), Retries: p.GetRetries()})
+	}
+	return res, nil
+}
