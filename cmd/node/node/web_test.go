@@ -119,6 +119,8 @@ func testWebCommands(t *testing.T) {
 		{webDeposit, webKey + "2", strings.Repeat("[1,", 1<<20), 413, `"limit":"gateway.InFlightBytes"`},
 		{webDeposit + "?ifversion=7", webKey + "2", fiveEuros, 400, "if_version"},
 		{webDeposit, webKey + "2\nIf-Match: 7", fiveEuros, 400, "if_version"},
+		{webDeposit, webKey + "2\nIf-None-Match: *", fiveEuros, 400, "if_version=0"},
+		{"GET /v1/account/alice", "If-None-Match: *", "", 200, ""},
 		{webDeposit + "?if_version=0", webKey + "2", fiveEuros, 412, "VERSION_MISMATCH"},
 		{"POST /v1/account//Deposit", webKey + "2", fiveEuros, 400, "id must be"},
 		{"POST /v1/acount/alice/Deposit", webKey + "2", fiveEuros, 404, "account, statement, till"},

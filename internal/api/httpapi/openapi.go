@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"cmp"
+	"math"
 	"strings"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -87,14 +88,11 @@ func (s schemas) name(m protoreflect.MessageDescriptor) string {
 }
 
 func (s schemas) operation(def *entity.Definition, rt route, name string, h *entity.Handler) object {
-	parameters := []object{{"name": "id", "in": "path", "required": true, "schema": typed("string")}}
+	parameters := []object{{"name": "id", "in": "path", "required": true, "schema": nonEmpty()}}
 	for _, name := range rt.parameters {
 		parameters = append(parameters, parameter(name))
 	}
-	parameters = append(parameters, object{
-		"name": "Writ-Tenant", "in": "header", "schema": typed("string"),
-		"description": "The tenant to act for, escaped as in a URL, if the token may name others than its own.",
-	})
+	parameters = append(parameters, sharedParameters()...)
 	answer := object{"reply": object{}}
 	switch {
 	case h == nil:
@@ -105,7 +103,7 @@ func (s schemas) operation(def *entity.Definition, rt route, name string, h *ent
 	var schema object
 	if rt.keyed {
 		parameters = append(parameters, object{
-			"name": keyHeader, "in": "header", "required": !h.AtLeastOnce, "schema": typed("string"),
+			"name": keyHeader, "in": "header", "required": !h.AtLeastOnce, "schema": nonEmpty(),
 			"description": "One for each intent, the same in every retry.",
 		})
 		if !rt.body {
@@ -129,14 +127,30 @@ func (s schemas) operation(def *entity.Definition, rt route, name string, h *ent
 	return op
 }
 
+// sharedParameters returns the parameters that every route takes.
+func sharedParameters() []object {
+	return []object{{
+		"name": "Writ-Tenant", "in": "header", "schema": nonEmpty(),
+		"description": "The tenant to act for, escaped as in a URL, if the token may name others than its own.",
+	}}
+}
+
+// These patterns match the usual spellings of values. A node accepts a few others too.
+const (
+	decimalPattern  = `[-+]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][-+]?[0-9]{1,17})?`
+	durationPattern = `-?[0-9]{1,12}(\.[0-9]{1,9})?s`
+	// waitPattern matches the durations from minWait to callTimeout.
+	waitPattern = `([1-9][0-9]{2,3}|[12][0-9]{4}|30000)ms|(0\.[1-9][0-9]{0,8}|([1-9]|[12][0-9])(\.[0-9]{1,9})?|30)s`
+)
+
 func parameter(name string) object {
 	p := map[string]object{
 		"issued_at":       {"schema": formatted("string", "date-time"), "description": "The time of the first attempt. It protects retries after the window."},
-		"if_version":      {"schema": formatted("integer", "int64"), "description": "Execute only if the entity has this version."},
-		encodingParameter: {"schema": typed("string"), "description": encodingText},
+		"if_version":      {"schema": unsigned64(), "description": "Execute only if the entity has this version."},
+		encodingParameter: {"schema": encodings(), "description": encodingText},
 		"no_wait":         {"schema": typed("boolean"), "description": "Answer 409 if the key is being executed."},
-		"wait":            {"schema": typed("string"), "description": "The longest time to wait for the answer, from 100ms to 30s, such as 5s."},
-		"min_version":     {"schema": formatted("integer", "int64"), "description": "Wait until the entity has this version."},
+		"wait":            {"schema": matching(waitPattern), "description": "The longest time to wait for the answer, from 100ms to 30s, such as 5s."},
+		"min_version":     {"schema": unsigned64(), "description": "Wait until the entity has this version."},
 		"stale":           {"schema": typed("boolean"), "description": "Let any replica answer."},
 	}[name]
 	p["name"], p["in"] = name, "query"
@@ -156,7 +170,9 @@ func (s schemas) message(m protoreflect.MessageDescriptor) object {
 	switch strings.TrimPrefix(m.ParentFile().Path(), "google/protobuf") {
 	case "/timestamp.proto":
 		return formatted("string", "date-time")
-	case "/duration.proto", "/field_mask.proto":
+	case "/duration.proto":
+		return matching(durationPattern)
+	case "/field_mask.proto":
 		return typed("string")
 	case "/wrappers.proto":
 		return s.value(m.Fields().Get(0))
@@ -197,6 +213,13 @@ func withDeclaration(value object, f protoreflect.FieldDescriptor) object {
 	} else if declared.IsText() {
 		value["format"] = strings.ToLower(declared.GetType().String())
 	}
+	if declared.IsDecimal() {
+		pattern := decimalPattern
+		if !declared.GetRequired() { // the empty text means that the field is not set
+			pattern += "|"
+		}
+		value["pattern"] = matching(pattern)["pattern"]
+	}
 	if declared.GetDefault() != "" && !declared.GetRequired() && !fieldtype.TellsUnset(f) && f.Cardinality() != protoreflect.Repeated {
 		value["default"] = declared.GetDefault()
 	}
@@ -224,7 +247,9 @@ func (s schemas) value(f protoreflect.FieldDescriptor) object {
 	case protoreflect.Int32Kind, protoreflect.Sint32Kind, protoreflect.Sfixed32Kind:
 		return formatted("integer", "int32")
 	case protoreflect.Uint32Kind, protoreflect.Fixed32Kind:
-		return formatted("integer", "int64")
+		return unsigned32(formatted("integer", "int64"))
+	case protoreflect.Uint64Kind, protoreflect.Fixed64Kind:
+		return object{"type": "string", "pattern": "^[0-9]+$", "example": "0"}
 	default: // 64-bit integers are strings, because JavaScript would round them
 		return object{"type": "string", "pattern": "^-?[0-9]+$", "example": "0"}
 	}
@@ -235,3 +260,16 @@ func formatted(name, format string) object  { return object{"type": name, "forma
 func choice(values ...string) object        { return object{"type": "string", "enum": values} }
 func reference(name string) object          { return object{"$ref": "#/components/schemas/" + name} }
 func content(media string, s object) object { return object{media: object{"schema": s}} }
+
+func matching(pattern string) object {
+	return object{"type": "string", "pattern": "^(" + pattern + ")$"}
+}
+func nonEmpty() object   { return object{"type": "string", "minLength": 1} }
+func encodings() object  { return choice("json", string(protobufEncoding)) }
+func unsigned64() object { return object{"type": "integer", "format": "int64", "minimum": 0} }
+
+// unsigned32 limits the schema of an integer to 32 bits without a sign.
+func unsigned32(schema object) object {
+	schema["minimum"], schema["maximum"] = 0, uint32(math.MaxUint32)
+	return schema
+}

@@ -12,12 +12,14 @@ import (
 func (s schemas) kindOperation(def *entity.Definition, rt kindRoute) object {
 	var parameters []object
 	for _, name := range rt.parameters {
-		typ, text := kindParameter(name)
-		schema := typed(typ)
-		if name == "index" && len(def.Indexes()) > 0 {
-			schema = choice(def.Indexes()...)
-		}
-		parameters = append(parameters, object{"name": name, "in": "query", "required": name == "id" && rt.name != "watch", "schema": schema, "description": text})
+		_, text := kindParameter(name)
+		parameters = append(parameters, object{
+			"name": name, "in": "query", "required": name == "id" && rt.name != "watch", "schema": kindParameterSchema(def, name), "description": text,
+		})
+	}
+	parameters = append(parameters, sharedParameters()...)
+	if rt.name == "watch" {
+		parameters = append(parameters, object{"name": "Last-Event-ID", "in": "header", "schema": typed("string"), "description": "Resume after the event with this id."})
 	}
 	answer := object{
 		"list": catalogjson.Page{}, "count": catalogjson.Count{}, "show": catalogjson.History{}, "watch": catalogjson.Changes{},
@@ -33,6 +35,24 @@ func (s schemas) kindOperation(def *entity.Definition, rt kindRoute) object {
 			"200":     object{"description": text, "content": content(media, schemaOf(reflect.TypeOf(answer), s.content(def, rt)))},
 			"default": object{"description": "A refusal. After 429 and 503, retry.", "content": content(problemJSON, reference("Problem"))},
 		},
+	}
+}
+
+// kindParameterSchema describes the values that checkKindParameter accepts.
+func kindParameterSchema(def *entity.Definition, name string) object {
+	switch typ, _ := kindParameter(name); {
+	case name == "index" && len(def.Indexes()) > 0:
+		return choice(def.Indexes()...)
+	case name == encodingParameter:
+		return encodings()
+	case name == "id":
+		return nonEmpty()
+	case name == "from_sequence":
+		return object{"type": typ, "minimum": 0}
+	case typ == "integer":
+		return unsigned32(typed(typ))
+	default:
+		return typed(typ)
 	}
 }
 

@@ -167,9 +167,8 @@ func (a *API) check(r *http.Request, rt route, parts []string) (*call, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Refuse If-Match, because ignoring it would execute a conditional request unconditionally.
-	if r.Header.Get("If-Match") != "" {
-		return nil, entity.Errorf(entity.Invalid, "If-Match is not used here: give the parameter if_version")
+	if err := checkConditions(r, rt); err != nil {
+		return nil, err
 	}
 	if c.options, err = optionsOf(r.URL.RawQuery, rt.parameters); err != nil || len(parts) == 2 {
 		return c, err
@@ -192,10 +191,22 @@ func (a *API) check(r *http.Request, rt route, parts []string) (*call, error) {
 	return c, err
 }
 
+// checkConditions refuses HTTP's conditional headers, because ignoring them would execute a conditional request
+// unconditionally. Caches add If-None-Match to reads, where ignoring it is harmless.
+func checkConditions(r *http.Request, rt route) error {
+	switch isCommand := rt.keyed && rt.body; {
+	case r.Header.Get("If-Match") != "":
+		return entity.Errorf(entity.Invalid, "If-Match is not used here: give the parameter if_version")
+	case r.Header.Get("If-None-Match") != "" && isCommand:
+		return entity.Errorf(entity.Invalid, "If-None-Match is not used here: to execute a command only if its entity is new, give the parameter if_version=0")
+	}
+	return nil
+}
+
 // removed returns the call for a refused request if its command, or its kind, has been removed. Otherwise it
 // returns nil.
 func (a *API) removed(r *http.Request, rt route, parts []string, refusal error) *call {
-	if e, ok := errors.AsType[*statusError](refusal); !ok || e.status != http.StatusNotFound || !rt.keyed || r.Header.Get("If-Match") != "" {
+	if e, ok := errors.AsType[*statusError](refusal); !ok || e.status != http.StatusNotFound || !rt.keyed || checkConditions(r, rt) != nil {
 		return nil
 	}
 	name, unknown := commandjson.FullName(parts[2], entityext.Of(a.cfg.Registry).KeyedCommands(parts[0]))
