@@ -57,6 +57,8 @@ const (
 	Replayed         = ports.Replayed
 	Attached         = ports.Attached
 	Refused          = ports.Refused
+	ClientRefused    = ports.ClientRefused
+	DirectCalls      = ports.DirectCalls
 	Applied          = ports.Applied
 	RowsSent         = ports.RowsSent
 	Attempts         = ports.Attempts

@@ -80,6 +80,7 @@ func (ds *directCalls) begin(d *decision, p *proposal) {
 			continue
 		}
 		d.size += size
+		a.cfg.Metrics.Add(ports.DirectCalls, "", 1)
 		open.attempt.Store(dc.attempt)
 		dc.attempt.Bind(a.leadership.Context().Done(), a.current.version+1)
 		row.Direct = &recordv1.DirectAttempt{Call: call, Started: a.node.sender.NewFence(a.leadership)}

@@ -148,6 +148,7 @@ func (q *Query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
 				q.node.noteFailure(q.ref, codefailure.Code{Handler: string(proto.MessageName(q.message))}, "failed", cause)
 			}
 			q.node.cfg.Metrics.Add(ports.Refused, string(entity.ReasonOf(err)), 1)
+			q.node.cfg.Metrics.Add(ports.ClientRefused, string(entity.ReasonOf(err)), 1)
 			return nil, err
 		}
 	}

@@ -69,6 +69,9 @@ func (c *Call) Answer(value any, err error) {
 	if err != nil {
 		c.Metrics.Add(ports.Refused, string(entity.ReasonOf(err)), 1)
 	}
+	if err != nil && c.Retried {
+		c.Metrics.Add(ports.ClientRefused, string(entity.ReasonOf(err)), 1)
+	}
 	if c.Done != nil {
 		c.Done(Answer{value, err})
 		return

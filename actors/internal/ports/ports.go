@@ -114,8 +114,8 @@ type Freshness func(shard uint32) (logIndex uint64, age time.Duration)
 
 // Metrics receives the runtime's counts. It is called from many goroutines and must not block.
 type Metrics interface {
-	// Add increases a counter by n. The label depends on the counter. For Refused it is an entity.Reason. For
-	// Attempts and Parks it is the kind of refusal. For TimersFired and TimersSkipped it says how late the
+	// Add increases a counter by n. The label depends on the counter. For Refused and ClientRefused it is an
+	// entity.Reason. For Attempts and Parks it is the kind of refusal. For TimersFired and TimersSkipped it says how late the
 	// timer was. For PurgeSteps it is the step, for IdleLanesRemoved it is "source" or "destination", and for
 	// RepliesCompleted it says what ended the reply. For SagasEnded it is the saga's state. It is empty for all
 	// other counters.
@@ -127,18 +127,20 @@ type Counter string
 
 // The counters that the runtime reports.
 const (
-	Executed     Counter = "executed"
-	Rejected     Counter = "rejected"
-	Replayed     Counter = "replayed"
-	Attached     Counter = "attached"
-	Refused      Counter = "refused"
-	Applied      Counter = "events_applied"
-	RowsSent     Counter = "rows_sent"
-	Attempts     Counter = "attempts"
-	Parks        Counter = "parks"
-	Confirms     Counter = "confirms"
-	Activations  Counter = "activations"
-	Passivations Counter = "passivations"
+	Executed      Counter = "executed"
+	Rejected      Counter = "rejected"
+	Replayed      Counter = "replayed"
+	Attached      Counter = "attached"
+	Refused       Counter = "refused"
+	ClientRefused Counter = "client_refused"
+	DirectCalls   Counter = "direct_calls"
+	Applied       Counter = "events_applied"
+	RowsSent      Counter = "rows_sent"
+	Attempts      Counter = "attempts"
+	Parks         Counter = "parks"
+	Confirms      Counter = "confirms"
+	Activations   Counter = "activations"
+	Passivations  Counter = "passivations"
 
 	HandlerFailures Counter = "handler_failures"
 	HandlersHung    Counter = "handlers_hung"

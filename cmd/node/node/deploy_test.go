@@ -114,9 +114,11 @@ func TestPrometheusFiresAnAlert(t *testing.T) {
 		return text, err
 	})
 	watched.awaitPanels(map[string]string{
+		"Health": `"0"]`, "Nodes down": `"0"]`, "CPU cores in use": `"value"`, "Resident memory": `"value"`,
 		"Nodes up": `"3"]`, "Critical problems": `"0"]`, "Warnings": `"0"]`, "Builds": `"1"]`, "Problems": noData,
 		"Preconditions not met": `"0"]`, "Inconsistencies found": `"0"]`, "Effects per key, worst shard": `"value"`, "Batch jobs": `"running"`,
 	})
+	showsPausedSink(t, c, watched)
 	c.stopNodes("n2")
 	c.stopNodes("n3")
 	broken := time.Now()
@@ -133,10 +135,13 @@ func TestPrometheusFiresAnAlert(t *testing.T) {
 			soon(t, alert, time.Since(broken))
 		}
 	}
-	watched.awaitPanels(map[string]string{"Nodes up": `"1"]`, "Problems": `"code":"shard_no_leader"`})
+	watched.awaitPanels(map[string]string{"Health": `"2"]`, "Nodes down": `"2"]`, "Nodes up": `"1"]`, "Problems": `"code":"shard_no_leader"`})
+	if first, _, _ := strings.Cut(watched.panel("Problems"), `"value"`); !strings.Contains(first, `"severity":"critical"`) {
+		t.Errorf("the first problem is not critical: %s", first)
+	}
 	c.stopNodes("n1")
 	watched.awaitPanels(map[string]string{
-		"Nodes up": `"0"]`, "Critical problems": noData, "Warnings": noData, "Builds": noData, "Problems": "no node delivers data",
+		"Health": noData, "Nodes down": noData, "Nodes up": `"0"]`, "Critical problems": noData, "Warnings": noData, "Builds": noData, "Problems": "no node delivers data",
 		"Preconditions not met": noData, "Inconsistencies found": noData, "Effects per key, worst shard": noData,
 	})
 }

@@ -21,18 +21,20 @@ type runtimeMetrics struct {
 // counterHelp returns each counter's help text, and the name of its label if it has one.
 func counterHelp() map[actors.Counter]struct{ help, label string } {
 	return map[actors.Counter]struct{ help, label string }{
-		actors.Executed:     {"Commands executed by shards that this node leads.", ""},
-		actors.Rejected:     {"Commands rejected by their handler, excluding replays of a stored rejection.", ""},
-		actors.Replayed:     {"Retries answered from a stored outcome.", ""},
-		actors.Attached:     {"Retries that waited for an execution already in progress with the same key.", ""},
-		actors.Refused:      {"Calls refused without an outcome, by reason.", "reason"},
-		actors.Applied:      {"Events applied by consumers on this node.", ""},
-		actors.RowsSent:     {"Outbox events sent, including retries.", ""},
-		actors.Attempts:     {"Deliveries refused by a consumer, by kind of refusal.", "kind"},
-		actors.Parks:        {"Lanes parked, by kind of refusal.", "kind"},
-		actors.Confirms:     {"Outbox events acknowledged by their destination.", ""},
-		actors.Activations:  {"Entities activated.", ""},
-		actors.Passivations: {"Entities passivated.", ""},
+		actors.Executed:      {"Commands executed by shards that this node leads.", ""},
+		actors.Rejected:      {"Commands rejected by their handler, excluding replays of a stored rejection.", ""},
+		actors.Replayed:      {"Retries answered from a stored outcome.", ""},
+		actors.Attached:      {"Retries that waited for an execution already in progress with the same key.", ""},
+		actors.Refused:       {"Calls refused without an outcome, by reason. They include deliveries of events.", "reason"},
+		actors.ClientRefused: {"The part of writ_refused_total that clients have called.", "reason"},
+		actors.DirectCalls:   {"Calls to sinks that sagas have begun themselves, without sending their event.", ""},
+		actors.Applied:       {"Events applied by consumers on this node.", ""},
+		actors.RowsSent:      {"Outbox events sent, including retries.", ""},
+		actors.Attempts:      {"Deliveries refused by a consumer, by kind of refusal.", "kind"},
+		actors.Parks:         {"Lanes parked, by kind of refusal.", "kind"},
+		actors.Confirms:      {"Outbox events acknowledged by their destination.", ""},
+		actors.Activations:   {"Entities activated.", ""},
+		actors.Passivations:  {"Entities passivated.", ""},
 
 		actors.HandlerFailures: {"Handlers that panicked, raised an exception or produced an invalid result, by the kind of their entity.", "kind"},
 		actors.HandlersHung:    {"Handlers that did not return in time; the log names them.", ""},
@@ -86,7 +88,7 @@ func newRuntimeMetrics(registry *prometheus.Registry, pending prometheus.Histogr
 // initialLabels returns the label values for which a counter is exported as 0 from the start. Otherwise
 // Prometheus would not see the first increment as an increase.
 func initialLabels(name actors.Counter) []string {
-	if name == actors.Refused {
+	if name == actors.Refused || name == actors.ClientRefused {
 		return []string{string(entity.NotExecuted), string(entity.Overloaded), string(entity.OutcomeUnknown), string(entity.KeyReused), string(entity.Expired)}
 	}
 	if name == actors.RepliesCompleted {
