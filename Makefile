@@ -84,7 +84,7 @@ tools-lint:
 
 .PHONY: tools-libraries
 tools-libraries:
-	@if command -v micromamba >/dev/null && command -v npm >/dev/null; then scripts/install-tool python-oldest python-newest node-newest npm-tests; fi
+	@if command -v micromamba >/dev/null && command -v npm >/dev/null; then scripts/install-tool python-oldest python-newest python-openapi node-newest npm-tests; fi
 
 .PHONY: tools-test
 tools-test:
@@ -118,7 +118,8 @@ generate: tools-generate ## Generate Go code from proto/
 
 # The same tests fail in "make test-rest" or "make pages" if a page is stale.
 .PHONY: reference
-reference: ## Generate the manual's pages of subcommands, environment variables, metrics and libraries
+reference: ## Generate the manual's pages of subcommands, environment variables, metrics and libraries, and the console's runbook
+	cp docs/operate/alerts.md internal/tools/console/page/runbook.txt
 	WRIT_REFERENCE=write go test -vet=off -count=1 -run '^TestReference$$' ./cmd/node/cli ./cmd/node/node ./test/pages
 
 .PHONY: snippets
@@ -302,6 +303,7 @@ fuzz: ## Every fuzz test with FUZZ=50000 inputs, heavy ones with a 500th of that
 
 .PHONY: console
 console: ## The console, and the site of "make docs", in chromium; CONSOLE_PICTURES=/a/directory keeps a picture of each view
+	@scripts/install-tool npm-console
 	go build -o dist/ ./test/helpers/consolenode
 	WRIT_NODE='$(CURDIR)/dist/consolenode' go test -C test/console -v -vet=off -count=1 -timeout=15m . | $(results)
 

@@ -114,6 +114,7 @@ func (b *tab) look(name string, texts ...string) {
 	for _, width := range []int{360, 1280} {
 		b.page.MustSetViewport(width, 800, 1, false)
 		b.holds(fmt.Sprintf("%s fits into %d pixels", name, width), `[...document.querySelectorAll("html, dialog, .card, td")].every((e) => e.scrollWidth <= e.clientWidth + 1)`)
+		b.holds("the menu takes one line, or stands beside the content", `innerWidth > 1000 || document.querySelector("#menu").offsetHeight < 70`)
 		if dir := os.Getenv("CONSOLE_PICTURES"); dir != "" {
 			whole := b.page.MustEval(`() => !document.querySelector("dialog").open`).Bool()
 			if err := os.WriteFile(filepath.Join(dir, fmt.Sprintf("%s-%d.png", name, width)), must(b.page.Screenshot(whole, &proto.PageCaptureScreenshot{})), 0o644); err != nil {
@@ -121,7 +122,25 @@ func (b *tab) look(name string, texts ...string) {
 			}
 		}
 	}
+	b.checkAccessibility(name)
 	b.holds("no script has failed", `faults.length === 0`)
 	b.holds("users' text stays text", `!document.querySelector("main img, dialog img, body script, b") && !document.body.innerText.includes("\u202e")`)
 	b.holds("nothing is loaded from elsewhere", `performance.getEntriesByType("resource").every((r) => r.name.startsWith(location.origin + "/console/"))`)
+}
+
+// checkAccessibility requires that axe-core finds nothing serious.
+func (b *tab) checkAccessibility(name string) {
+	b.t.Helper()
+	if !b.page.MustEval(`() => "axe" in window`).Bool() {
+		source, err := os.ReadFile("../../bin/npm-console/node_modules/axe-core/axe.min.js")
+		if err != nil {
+			b.t.Fatalf(`%v: run "make console"`, err)
+		}
+		must(proto.RuntimeEvaluate{Expression: string(source)}.Call(b.page))
+	}
+	found := b.page.MustEval(`async () => (await axe.run({preload: false, resultTypes: ["violations"]})).violations
+		.filter((v) => ["serious", "critical"].includes(v.impact)).map((v) => v.id + " at " + v.nodes[0].html).join("\n")`).Str()
+	if found != "" {
+		b.t.Errorf("axe-core finds in %s:\n%s", name, found)
+	}
 }

@@ -163,6 +163,9 @@ func TestABadDay(t *testing.T) {
 	nodes[1].Kill()
 	b.press("Overview")
 	b.look("overview-down", "4 shards down", "Node n2 does not answer", "Critical: node_down")
+	b.press("What to do")
+	b.look("runbook", "Meaning", "Fix.")
+	b.press("Overview")
 	n.Kill()
 	b.see("This node does not respond")
 }

@@ -26,6 +26,7 @@ import (
 	"writ/internal/base/platform/durable"
 	"writ/internal/base/shardmap"
 	"writ/internal/base/util/pause"
+	"writ/internal/node/telemetry"
 	"writ/internal/services/schemaguard"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/process"
@@ -92,6 +93,12 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 	level.Set(slog.LevelError) // hide the transient warnings that a forming cluster logs
 	if c.Verbose {
 		level.Set(slog.LevelDebug)
+	}
+	if !c.Verbose { // the nodes' own warnings about these settings are hidden with the transient ones
+		settings := telemetry.TracingConfig{Endpoint: c.TraceEndpoint, Ratio: float64(c.TraceRatio), Logger: c.logger(std.err, "dev", slog.LevelWarn)}
+		if tracing := telemetry.OpenTracing(settings); tracing != nil {
+			tracing.Close(ctx)
+		}
 	}
 	var ports process.Ports
 	defer func() { err = errors.Join(err, ports.Release()) }()

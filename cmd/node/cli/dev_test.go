@@ -68,7 +68,7 @@ func TestDevSaysWhatToDo(t *testing.T) {
 	var errs bytes.Buffer
 	ended := make(chan error, 1)
 	dir := t.TempDir()
-	args := []string{"dev", "--nodes", "1", "--dir", dir, "--base-port", freePorts(t), "--ready-file", filepath.Join(dir, "ready.json")}
+	args := []string{"dev", "--nodes", "1", "--dir", dir, "--base-port", freePorts(t), "--ready-file", filepath.Join(dir, "ready.json"), "--trace-endpoint", "ftp://127.0.0.1"}
 	go func() {
 		err := run(ctx, args, account.Kinds(), streams{out: write, err: &errs})
 		_ = write.CloseWithError(err)
@@ -104,6 +104,9 @@ func TestDevSaysWhatToDo(t *testing.T) {
 		}
 	case <-time.After(time.Minute):
 		t.Fatal("it does not end")
+	}
+	if strings.Count(errs.String(), "correct --trace-endpoint") != 1 {
+		t.Errorf("it must warn once of the endpoint:\n%s", errs.String())
 	}
 	// On a machine that is busy there may be a warning of Writ's own.
 	if got := errs.String(); !strings.HasPrefix(got, "starting 1 node with") || strings.Contains(got, "level=INFO") || strings.Contains(got, "raft: ") {

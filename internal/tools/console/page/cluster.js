@@ -22,7 +22,7 @@ export function concerns(list) {
     return code === "read_model_failing" && open("Show read models", "projections");
   };
   return list?.length > 0 && h("ul.concerns", list.map((c) => h("li.card." + (c.urgent ? "bad" : "warn"),
-    h("div", h("strong", capital(c.title)), h("p.quiet", c.text), h("p.quiet", `${capital(c.severity)}: ${c.code}. See ${c.runbook}`)),
+    h("div", h("strong", capital(c.title)), h("p.quiet", c.text), h("p.quiet", `${capital(c.severity)}: ${c.code}. `, c.runbook && link("runbook", {entry: c.runbook.split("#")[1]}, "What to do"))),
     c.paused ? repairButton("resume", c.paused) : details(c))));
 }
 
@@ -86,7 +86,7 @@ export const orders = {
         [o.who ? link("orders", {who: o.who}, o.who) : "No known token", h("p.quiet", `from ${o.from}, at ${o.node}`)],
         [h("strong", o.method), o.count > 1 && `, ${o.count} times within a minute`, o.requests.map((text) => h("pre.request", text)),
           o.count > o.requests.length && h("p.quiet", "The node's log has each of them.")],
-        badge(o.outcome, o.outcome === "OK" ? "good" : "bad"),
+        badge(o.outcome, ["OK", "ALLOWED"].includes(o.outcome) ? "good" : "bad"),
       ]), "No matching operation is recorded."),
       log.more > 0 && note(`${log.more} earlier ones are not shown.`),
       log.dropped > 0 && note(`Older operations that the cluster no longer keeps: ${log.dropped}. The nodes' logs have them.`),

@@ -42,7 +42,7 @@ export const explain = {
     const trace = h("div.beside",
       section("Causal trace", h("ul.way", draw(way)),
         guessed(way) && h("p.quiet.more", "Dashed: events that name no command, but were accepted at the same time as this one.")),
-      section("Explanation", h("div.card.words", words(text))));
+      section("Explanation", h("div.card.words", {tabIndex: 0}, words(text))));
     return [failures.length > 0 && section("Recent failures", failureCards(failures)), way.sagas?.map(timeline), trace];
   },
 };

@@ -15,14 +15,16 @@ import {job, jobs} from "./jobs.js";
 import {journal} from "./journals.js";
 import {kind, kinds} from "./kinds.js";
 import {badge, entityView, failure, field, fill, form, go, h, heading, href, notify, when} from "./parts.js";
+import {replace} from "./place.js";
 import {projections} from "./projections.js";
+import {runbook} from "./runbook.js";
 import {saga, sagas} from "./sagas.js";
 import {source, sources} from "./sources.js";
 import {storage, tenants} from "./storage.js";
 import {timers} from "./timers.js";
 
 const groups = {
-  "": {overview},
+  "": {overview, runbook},
   "Application": {kinds, kind, failures, entities, entity, commands, journal, projections, tenants, apps},
   "Work": {effects, lane, explain, sagas, saga, timers, sources, source, jobs, job},
   "Cluster": {activity, shards, network, storage, orders},
@@ -81,6 +83,7 @@ function frame(current, view, params) {
     const links = Object.entries(group).filter(offered).map(([name, view]) => h("a", {href: href(name, {tenant}), ariaCurrent: name === current ? "page" : null}, view.title));
     return links.length > 0 && h("nav", {ariaLabel: title || "Start"}, title && h("small", title), links);
   }));
+  menu.querySelector("[aria-current]")?.scrollIntoView({block: "nearest", inline: "center"}); // on a phone, the menu is one line
   fill(header, h("div.bar", brand(),
     view.ofTenant && (may("view") || who.tenants.length > 0) && switcher(current, params.tenant),
     form("find", ({text}) => find(text, params.tenant ?? who.tenant),
@@ -141,17 +144,6 @@ async function load(soon) {
 function tick() {
   if (document.hidden || dialog.open || String(getSelection())) timer = setTimeout(tick, 1000);
   else load();
-}
-
-// replace keeps what is unfolded, and the keyboard's place.
-function replace(body, content) {
-  const unfolded = [...body.querySelectorAll("details")].map((d) => d.open);
-  content.querySelectorAll("details").forEach((d, i) => { d.open = unfolded[i] ?? d.open; });
-  if (body.isEqualNode(content)) return;
-  const identity = (e) => e.href || e.value || e.textContent;
-  const focused = body.contains(document.activeElement) && identity(document.activeElement);
-  body.replaceChildren(...content.childNodes);
-  if (focused) ([...body.querySelectorAll("a, button, summary")].find((e) => identity(e) === focused) ?? main).focus({preventScroll: true});
 }
 
 addEventListener("hashchange", show);
