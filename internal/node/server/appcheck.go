@@ -7,6 +7,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/api/auth"
+	"writ/internal/base/entityext"
 	"writ/internal/base/grpcerr"
 	"writ/internal/kinds/definitions"
 	"writ/internal/kinds/schema"
@@ -61,5 +62,17 @@ func (a *admin) CheckApp(ctx context.Context, req *nodev1.CheckAppRequest) (*nod
 		},
 	}
 	res.Findings = append(res.Findings, schema.Findings(cluster.Check(req.GetApp(), next))...)
+	res.Findings = append(res.Findings, a.scheduleWarnings(req.GetApp(), next)...)
 	return res, nil
+}
+
+// scheduleWarnings warns of an app's kinds whose schedules would run in a tenant that no client uses.
+func (a *admin) scheduleWarnings(app string, next *entity.Registry) (findings []*nodev1.CheckAppResponse_Finding) {
+	for _, kind := range next.Kinds() {
+		def := next.Kind(kind)
+		if text := a.node.TenantGuard.ScheduleWarning(def); text != "" && entityext.Of(def).App == app {
+			findings = append(findings, &nodev1.CheckAppResponse_Finding{Subject: "kind " + kind, Text: text})
+		}
+	}
+	return findings
 }
