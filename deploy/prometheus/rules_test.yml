@@ -463,6 +463,21 @@ tests:
             exp_annotations:
               runbook: docs/operate/alerts.md#writwebhooksrefused
               summary: Webhooks for source in are refused as unsigned
+  - name: one webhook that no retry will bring
+    interval: 1m
+    input_series:
+      - {series: 'writ_source_webhooks_total{source="in",outcome="too_large"}', values: '0 0 1x10'}
+      - {series: 'writ_source_webhooks_total{source="in",outcome="unsigned"}', values: '0 0 1x10'}
+      - {series: 'writ_source_webhooks_total{source="",outcome="too_large"}', values: '0 0 1x10'}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: WritWebhooksRefused}
+      - eval_time: 3m
+        alertname: WritWebhooksRefused
+        exp_alerts:
+          - exp_labels: {severity: ticket, source: in, outcome: too_large}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writwebhooksrefused
+              summary: Webhooks for source in are refused as too_large
   - name: keys
     interval: 1m
     input_series:

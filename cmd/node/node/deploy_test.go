@@ -1,7 +1,6 @@
 package node_test
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -136,7 +135,8 @@ func TestPrometheusFiresAnAlert(t *testing.T) {
 		}
 	}
 	watched.awaitPanels(map[string]string{"Health": `"2"]`, "Nodes down": `"2"]`, "Nodes up": `"1"]`, "Problems": `"code":"shard_no_leader"`})
-	if first, _, _ := strings.Cut(watched.panel("Problems"), `"value"`); !strings.Contains(first, `"severity":"critical"`) {
+	problems := watched.awaitQuery("Problems", watched.firstQuery("Problems"), "")
+	if first, _, _ := strings.Cut(problems, `"value"`); !strings.Contains(first, `"severity":"critical"`) {
 		t.Errorf("the first problem is not critical: %s", first)
 	}
 	c.stopNodes("n1")
@@ -144,40 +144,6 @@ func TestPrometheusFiresAnAlert(t *testing.T) {
 		"Health": noData, "Nodes down": noData, "Nodes up": `"0"]`, "Critical problems": noData, "Warnings": noData, "Builds": noData, "Problems": "no node delivers data",
 		"Preconditions not met": noData, "Inconsistencies found": noData, "Effects per key, worst shard": noData,
 	})
-}
-
-const noData = `"result":[]`
-
-// awaitPanels runs all queries of the dashboard until each succeeds, and the first one of each panel in want
-// returns the wanted text.
-func (a *alerts) awaitPanels(want map[string]string) {
-	a.t.Helper()
-	var dashboard struct {
-		Panels []struct {
-			Title   string
-			Targets []struct{ Expr string }
-		}
-	}
-	file, err := os.ReadFile(filepath.Join(deployDir, "grafana/writ.json"))
-	if err = cmp.Or(err, json.Unmarshal(file, &dashboard)); err != nil {
-		a.t.Fatal(err)
-	}
-	variables := strings.NewReplacer("$job", "writ", "$namespace", "", "$cluster", "", "$__rate_interval", "10s")
-	for _, panel := range dashboard.Panels {
-		for _, target := range panel.Targets {
-			eventually(a.t, func(ctx context.Context) (string, error) {
-				text, err := get(ctx, a.url+"/api/v1/query?query="+url.QueryEscape(variables.Replace(target.Expr)))
-				if err == nil && (!strings.Contains(text, `"status":"success"`) || !strings.Contains(text, want[panel.Title])) {
-					err = fmt.Errorf("the panel %q must show %s: %s", panel.Title, want[panel.Title], text)
-				}
-				return text, err
-			})
-			delete(want, panel.Title)
-		}
-	}
-	if len(want) > 0 {
-		a.t.Errorf("these panels are missing: %v", want)
-	}
 }
 
 // alerts are a Prometheus that scrapes a cluster; nil if there is none.
