@@ -41,7 +41,10 @@ func testRulesAndDashboardNameRealMetrics(t *testing.T) {
 			t.Errorf("there is no metric %s", promised)
 		}
 	}
-	word := regexp.MustCompile(`\bwrit_[a-z0-9_]+`)
+	for _, standard := range []string{"process_cpu_seconds_total", "process_resident_memory_bytes", "process_start_time_seconds"} {
+		names[standard] = true // TestPrometheusFiresAnAlert finds values for the dashboard's
+	}
+	word := regexp.MustCompile(`\b(writ|process)_[a-z0-9_]+`)
 	for _, file := range []string{"prometheus/rules.yml", "prometheus/rules_test.yml", "prometheus/clusters_test.yml", "grafana/writ.json"} {
 		content, err := os.ReadFile(filepath.Join(deployDir, file))
 		noError(t, err)
