@@ -141,7 +141,7 @@ func testUnfinishedWebhooks(t *testing.T) {
 	_, _, _ = h.send(address, "early", "")
 	h.expect("1 webhook not finished yet")
 	runWorker(t, address, h.app())
-	h.expect("0 ignored, 1 command", "no not finished", "no PROBLEM")
+	h.expect("0 ignored, 1 command", "no not finished yet", "no PROBLEM")
 	send("early", "", http.StatusOK)
 
 	t.Log("a running saga is no problem, but its rejection is")
@@ -150,14 +150,14 @@ func testUnfinishedWebhooks(t *testing.T) {
 	<-time.After(11 * time.Minute)
 	h.expect("2 webhooks not finished yet", "no PROBLEM")
 	<-time.After(90 * time.Second)
-	h.expect("webhook declined rejected open", "1 rejected, 0 unreadable, 0 ignored, 3 commands", "no not finished")
+	h.expect("webhook declined rejected open", "1 rejected, 0 unreadable, 0 ignored, 3 commands", "no not finished yet")
 
 	t.Log("what stays unfinished is listed, and can be retried")
 	send("failing", "failing", http.StatusInternalServerError)
-	send("postponed", "postponed", 0)
+	send("postponed", "postponed", http.StatusServiceUnavailable)
 	h.expect("webhook failing unreadable open", "1 webhook not finished yet")
 	<-time.After(5 * time.Minute)
-	h.expect("webhook postponed unreadable open", "no not finished")
+	h.expect("webhook postponed unreadable open", "no not finished yet")
 	expectOutput(t, h.writ(t, "sources", "pause", "hub"), 0, "")
 	send("paused", "", http.StatusServiceUnavailable)
 	send("early", "", http.StatusServiceUnavailable)
@@ -220,7 +220,7 @@ func testWebhooksThroughRestarts(t *testing.T) {
 	}
 	sending.Wait()
 	<-time.After(time.Minute)
-	h.expect("no not finished")
+	h.expect("no not finished yet")
 
 	status, counts := h.status(), map[string]int{}
 	for i := range webhooks {
