@@ -96,6 +96,25 @@ class JsonFields(unittest.TestCase):
         for hint in set[int], Any, int | str, list[int] | None, list[Annotated[dict, writ.AsJson]]:
             self.assertRaisesRegex(TypeError, "writ.AsJson", writ.unmarshal, holder(hint), b"")
 
+    def test_a_put_does_not_load_an_unread_entry(self) -> None:
+        app = writ.App("a.v1")
+        box = app.kind("box", Text)
+        docs = box.table("docs", Doc)
+
+        @box.command
+        def fill(c: writ.Context, s: Text, cmd: Text) -> Text:
+            docs.get(c, "a")
+            for key in "aaz":  # a loaded entry, a pending change, and an entry on another page
+                docs.put(c, key, Doc({"n": 1.5}))
+            return s
+
+        page = {"table": "docs", "to": b"b", "entries": [{"key": b"a", "value": {"data": wire('{"n":1.50}')}}]}
+        steps = [{"handler": "command", "message": {"type": "a.v1.Text"}}]
+        (result,) = app._run_task(dict(tenant="t", kind="box", id="a", time=0, pages=[page], steps=steps))
+        self.assertNotIn("need", result)
+        texts = [writ.unmarshal(Text, entry["value"]["data"]).data for entry in result["entries"]]
+        self.assertEqual(texts, ['{"n":1.50}', '{"n":1.50}', '{"n":1.5}'])
+
 
 def offers(apply: bool) -> tuple[writ.App, writ.Command, type]:
     @dataclass

@@ -275,7 +275,7 @@ class App:
                 result.pop("logs", None)
                 if result:
                     raise RuntimeError(f"a query must change nothing, but this one has {', '.join(result)}")
-            elif (changed := marshal_over(state, lambda: c._stored)) != c._stored:
+            elif (changed := marshal_over(state, lambda _: c._stored)) != c._stored:
                 result["state"] = changed
             if reply is not None:
                 result["reply"] = reply

@@ -9,7 +9,7 @@ from typing import Generic, Literal, NamedTuple, NoReturn, Protocol, TypeVar
 
 from . import _protocol as wire
 from ._codec import marshal_for, unmarshal
-from ._jsonfield import Purpose
+from ._jsonfield import Purpose, Readings
 from ._rebuilt import marshal_over
 from ._schema import full_name
 
@@ -359,10 +359,17 @@ class Context:
         self._abort({"table": table, "from": start, "reverse": True, **({} if end is None else {"to": end})})
 
     def _page(self, table: str, key: bytes) -> wire.Page:
+        return self._loaded_page(table, key) or self._abort({"table": table, "from": key})
+
+    def _is_loaded(self, table: str, key: bytes) -> bool:
+        """Reports whether an entry can be read without asking the node."""
+        return (table, key) in self._changes or self._loaded_page(table, key) is not None
+
+    def _loaded_page(self, table: str, key: bytes) -> wire.Page | None:
         for page in self._task.get("pages", []):
             if page["table"] == table and page.get("from", b"") <= key and ("to" not in page or key < page["to"]):
                 return page
-        self._abort({"table": table, "from": key})
+        return None
 
     def _write(self, table: str, key: bytes, value: wire.Packed | None) -> None:
         if self._order is not None and (table, key) not in self._changes:
@@ -394,7 +401,10 @@ class Table(Generic[V]):
     def put(self, c: Context, key: str, value: V) -> None:
         """Adds or replaces an entry."""
 
-        def stored() -> bytes:
+        def stored(readings: Readings) -> bytes:
+            # Loading an entry runs the handler again, which is worthwhile only to protect unknown keys.
+            if not (c._is_loaded(self.name, key.encode()) or readings.has_unknown_keys()):
+                return b""
             old = c._first(self.name, key.encode(), key.encode() + b"\0")
             return old[1].get("data", b"") if old else b""
 

@@ -52,8 +52,18 @@ class Readings:
         self.by_value: dict[tuple[JsonField, int], tuple[object, Snapshot, str]] = {}  # by id, with the text to keep
         self.fields: set[JsonField] = set()
         self.rounded: set[float] = set()
+        self._unchecked: list[tuple[JsonField, Original]] = []  # finding unknown keys is costly, and rarely needed
+        self._has_unknown_keys = False
+
+    def has_unknown_keys(self) -> bool:
+        """Reports whether any of the texts has a key that its model does not know."""
+        while self._unchecked and not self._has_unknown_keys:
+            field, original = self._unchecked.pop()
+            self._has_unknown_keys = field._unknown_key([original], "") is not None
+        return self._has_unknown_keys
 
     def add(self, field: "JsonField", original: Original, value: object) -> None:
+        self._unchecked.append((field, original))
         self.fields.add(field)
         self.by_text.setdefault((field, original.text), []).append(original)
         for key, container in containers(value).items():

@@ -11,12 +11,12 @@ from ._jsontext import Number, parse
 from ._schema import Field, fields
 
 
-def marshal_over(message: object, stored: Callable[[], bytes]) -> bytes:
+def marshal_over(message: object, stored: Callable[[Readings], bytes]) -> bytes:
     """Is like marshal for a message that replaces another. It asks for that only if the handler may have read it."""
     if not (step.readings and step.readings.fields):
         return marshal(message)
     if not step.readings.fields.isdisjoint(_json_fields(cast(type, message.__class__))):
-        step.replaced = dict(_Matcher(step.readings, message).match(message, stored(), True))
+        step.replaced = dict(_Matcher(step.readings, message).match(message, stored(step.readings), True))
     try:
         return marshal_for("state", message)
     finally:

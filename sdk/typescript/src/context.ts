@@ -159,8 +159,7 @@ export class Turn {
         from = following(key);
         continue;
       }
-      const page = this.task.pages?.find((p) => p.table === table && compare(p.from ?? EMPTY, key) <= 0 && (!p.to || compare(key, p.to) < 0));
-      const { entries = [], to: end } = page ?? this.abort({ table, from: key });
+      const { entries = [], to: end } = this.loadedPage(table, key) ?? this.abort({ table, from: key });
       const stored = entries[search(entries, key)];
       if (stored?.value && compare(stored.key ?? EMPTY, key) === 0) return { key, value: stored.value };
       const next = stored ? stored.key : end;
@@ -182,6 +181,16 @@ export class Turn {
       to = key ?? floor;
     }
     return undefined;
+  }
+
+  /** Reports whether an entry can be read without asking the node. */
+  isLoaded(table: string, key: Uint8Array): boolean {
+    const changes = [this.own.first(table, key), this.earlier.first(table, key)];
+    return changes.some((change) => change && compare(change.key, key) === 0) || this.loadedPage(table, key) !== undefined;
+  }
+
+  private loadedPage(table: string, key: Uint8Array): Page | undefined {
+    return this.task.pages?.find((p) => p.table === table && compare(p.from ?? EMPTY, key) <= 0 && (!p.to || compare(key, p.to) < 0));
   }
 
   /** Returns a page that covers the keys just below to. */
@@ -305,7 +314,11 @@ export class Table<V extends object> {
 
   /** Adds or replaces an entry. */
   put(c: Context, key: string, value: Given<V>): void {
-    const from = keyOf(key), data = marshalOver(this.value, value, () => c.turn.first(this.name, from, following(from))?.value.data ?? EMPTY);
+    const from = keyOf(key), data = marshalOver(this.value, value, ({ hasUnknownKeys }) => {
+      // Loading an entry runs the handler again, which is worthwhile only to protect unknown keys.
+      if (!hasUnknownKeys && !c.turn.isLoaded(this.name, from)) return EMPTY;
+      return c.turn.first(this.name, from, following(from))?.value.data ?? EMPTY;
+    });
     c.turn.write({ table: this.name, key: from, value: { type: this.value.name, data } });
   }
 

@@ -41,8 +41,11 @@ export class Readings {
   readonly byText = new Map<JsonField, Map<string, Original[]>>();
   readonly byContainer = new Map<unknown, { field: JsonField; original: Original }[]>();
   readonly rounded = new Set<number>();
+  /** Whether any of the texts has a key that its schema does not know. */
+  hasUnknownKeys = false;
 
   add(field: JsonField, original: Original, value: unknown): void {
+    this.hasUnknownKeys ||= original.lostKey !== undefined;
     const texts = this.byText.get(field) ?? new Map<string, Original[]>();
     this.byText.set(field, texts);
     append(texts, original.text, original);

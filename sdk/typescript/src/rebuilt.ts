@@ -14,11 +14,11 @@ const isDelimited = (raw: Raw | undefined): raw is Uint8Array => typeof raw === 
 const last = <T>(list: readonly T[] | undefined) => list?.[list.length - 1];
 
 /** Is like marshal for a message that replaces another. It asks for that only if the handler may have read it. */
-export function marshalOver<T extends object>(type: Message<T>, message: Given<T>, stored: () => Uint8Array): Uint8Array {
+export function marshalOver<T extends object>(type: Message<T>, message: Given<T>, stored: (readings: Readings) => Uint8Array): Uint8Array {
   const { readings } = step;
   if (!readings?.byText.size) return marshal(type, message);
   try {
-    if (isObject(message) && hasRead(readings, type)) step.replaced = new Matcher(readings, type, message).match(type, message, stored(), true);
+    if (isObject(message) && hasRead(readings, type)) step.replaced = new Matcher(readings, type, message).match(type, message, stored(readings), true);
     return marshalFor("state", type, message);
   } finally {
     step.replaced = undefined;

@@ -1,4 +1,4 @@
-// JSON fields without a schema.
+// JSON fields without a library of schemas.
 import { deepStrictEqual as equal, rejects, throws } from "node:assert";
 import { test } from "node:test";
 import { App, Client, decode, json, marshal, oneof, str, unmarshal } from "writ";
@@ -79,4 +79,22 @@ test("refusals name the way out", () => {
   for (const fields of [() => ({ "a-b": str(1) }), () => ({ a: str(1).repeated().optional() }), () => ({ a: {} }), () => ({ a: oneof({ b: str(1).repeated() }) })]) {
     throws(() => app.message("M", fields()), /JSON field/);
   }
+});
+
+const schemaOf = (convert) => ({ "~standard": { version: 1, vendor: "test", validate: (value) => (value === undefined ? { value } : { value: convert(value) }) } });
+
+test("a put loads an unread entry only after reading unknown keys", () => {
+  const own = new App("a.v1"), Entry = own.message("Entry", { data: json(1, schemaOf(({ n }) => ({ n }))) }), Go = own.message("Go", {});
+  const box = own.kind("box", Go), docs = box.table("docs", Entry), bytes = (key) => new TextEncoder().encode(key);
+  box.command(Go, Go, (c) => {
+    docs.get(c, "a");
+    for (const key of "aaz") docs.put(c, key, { data: { n: 1.5 } }); // a loaded entry, a pending change, and an entry on another page
+    return {};
+  });
+  const run = (data) => {
+    const pages = [{ table: "docs", to: bytes("b"), entries: [{ key: bytes("a"), value: { data: marshal(Text, { data }) } }] }];
+    return own.runTask({ kind: "box", id: "a", pages, steps: [{ handler: "command", message: { type: Go.name } }] })[0];
+  };
+  equal(run('{"n":1.50}').entries?.map(({ value }) => unmarshal(Text, value.data).data), ['{"n":1.50}', '{"n":1.50}', '{"n":1.5}']);
+  equal(run('{"n":1.50,"x":1}'), { need: { table: "docs", from: bytes("z") } });
 });

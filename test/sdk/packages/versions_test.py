@@ -311,6 +311,24 @@ class Merging(unittest.TestCase):
         texts = [old.data for old in (*stored.items, stored.by_name["k"])]
         self.assertEqual(texts, [f'{{"name":"m","plan":"gold","x":"{name}"}}' for name in "cba"])
 
+    def test_a_put_loads_an_unread_entry_only_after_reading_unknown_keys(self) -> None:
+        app, item = writ.App("a.v1"), message("Item", data=(Account | None, writ.AsJson(removed_keys=["fax"])))
+        box = app.kind("box", Text)
+        items = box.table("items", item)
+
+        @box.command
+        def fill(c: writ.Context, s: Text, cmd: Text) -> Text:
+            items.get(c, "a")
+            items.put(c, "z", item(Account(name="z")))
+            return s
+
+        for key, need in ("plan", None), ("fax", None), ("x", {"table": "items", "from": b"z"}):
+            entry = {"key": b"a", "value": {"data": writ.marshal(Text(f'{{"name":"a","{key}":"gold"}}'))}}
+            pages = [{"table": "items", "to": b"b", "entries": [entry]}]
+            steps = [{"handler": "command", "message": {"type": "a.v1.Text"}}]
+            (result,) = app._run_task(dict(tenant="t", kind="box", id="a", time=0, pages=pages, steps=steps))
+            self.assertEqual((result.get("need"), result.get("error")), (need, None))
+
     def test_a_read_model_is_an_ordinary_one(self) -> None:
         def check(read: Account) -> None:
             self.assertEqual((read, repr(read.model_fields_set)), (Account(name="a"), "{'name'}"))
