@@ -7,8 +7,12 @@ import warnings
 from dataclasses import dataclass, field, make_dataclass
 from datetime import date, timedelta
 from typing import Annotated, Any, Literal
+from unittest import mock
 
 import writ
+from writ import _jsonpairs
+from writ._jsonmerge import Merger, aligned
+from writ._jsontext import Path, parse, render
 from writ._validation import validated
 from writ.testing import World
 
@@ -114,6 +118,27 @@ class JsonFields(unittest.TestCase):
         self.assertNotIn("need", result)
         texts = [writ.unmarshal(Text, entry["value"]["data"]).data for entry in result["entries"]]
         self.assertEqual(texts, ['{"n":1.50}', '{"n":1.50}', '{"n":1.5}'])
+
+
+def merged(stored: object, read: object, new: object) -> tuple[object, Path | None]:
+    """Returns what to store after a model has read a value and a handler has changed it, and a key that is lost."""
+    stored, read, new = (parse(json.dumps(value)) for value in (stored, read, new))
+    merger = Merger((), ())
+    tree = merger.merge(aligned(stored, read, lambda kept, *_: kept), new, None)
+    return json.loads(render(tree)), merger.lost_key()
+
+
+class Lists(unittest.TestCase):
+    def test_dropped_elements_are_not_compared_with_every_new_one(self) -> None:
+        read = [{"sku": f"old{n}", "price": n + 0.0} for n in range(200)]
+        batch = [{"sku": f"new{n}", "price": n + 0.5} for n in range(100)]
+        for unknown in {}, {"x": 1}:
+            stored = [{"sku": f"old{n}", "price": n} | unknown for n in range(200)]
+            with mock.patch.object(_jsonpairs, "is_related", wraps=_jsonpairs.is_related) as compare:
+                self.assertEqual(merged(stored, read, read[100:] + batch), (stored[100:] + batch, None))
+            self.assertLessEqual(compare.call_count, len(read))
+        copy = read[7] | {"price": -1}
+        self.assertEqual(merged(stored, read, [*read[100:], *batch, copy])[1], (7, "x"))
 
 
 def offers(apply: bool) -> tuple[writ.App, writ.Command, type]:

@@ -58,7 +58,8 @@ def _sources(stored: list[object], read: list[object]) -> dict[int, int]:
     agreed = {i: i for i, pair in enumerate(zip(stored, read)) if alike and _agrees(*pair)}
     if len(agreed) == len(read):
         return agreed
-    views = [_without_others(item, read) for item in stored]
+    known = {key for item in read if isinstance(item, dict) for key in item}
+    views = [_without_others(item, known) for item in stored]
     pairs = Pairing(views, read, agreed, ()).pairs
     olds = sorted(set(range(len(stored))) - set(pairs.values()))
     news = [index for index in range(len(read)) if index not in pairs]
@@ -73,11 +74,11 @@ def _agrees(stored: object, read: object) -> bool:
     return stored == read
 
 
-def _without_others(stored: object, read: list[object]) -> object:
+def _without_others(stored: object, known: Container[str]) -> object:
     """Returns an element without the keys that no read element has."""
     if not isinstance(stored, dict):
         return stored
-    return {key: item for key, item in stored.items() if any(isinstance(e, dict) and key in e for e in read)}
+    return {key: item for key, item in stored.items() if key in known}
 
 
 class Merger:
@@ -167,7 +168,8 @@ class Merger:
         origins = {index: self._origin(values.get(index)) for index in range(len(new))}
         known = {index: indexes.get(origin, -1) for index, origin in origins.items() if origin}
         pairing = Pairing(part.read, new, known, self._tags)
-        self._replaced += [part.parts[index] for index in pairing.replaced() if index in part.parts]
+        at_risk = {index for index, inner in part.parts.items() if any(inner.unknown_keys())}
+        self._replaced += [part.parts[index] for index in pairing.replaced(at_risk.__contains__)]
         merged = [
             self.merge(part.parts.get(pairing.pairs.get(index, -1)), item, values.get(index), (*path, index))
             for index, item in enumerate(new)

@@ -1,7 +1,7 @@
 """Recognizes the changed copies of objects and of a list's elements by their content."""
 
 from collections import Counter, defaultdict, deque
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 
 from ._jsontext import Number, Path, render
 
@@ -10,6 +10,9 @@ Tags = Container[tuple[str, str]]
 
 _IDS = ("id", "_id", "uuid")
 _TYPES = ("type", "kind")
+
+# Among more new elements than this, only those that share a distinctive value with an old one can be its copy.
+_MAX_COMPARED = 32
 
 
 def is_other_variant(old: object, new: object, tags: Tags) -> bool:
@@ -104,10 +107,9 @@ class Pairing:
                 self._owners[leaf].append(index)
         for anchor, news in self._new_gaps.items():
             olds = self._old_gaps.get(anchor, [])
-            free = set(olds)
+            in_gap, free = set(olds), set(olds)
             for position, index in enumerate(news):
-                owners = (self._owners.get(leaf, []) for leaf in _leaves(self._news[index]))
-                votes = Counter(found[0] for found in owners if len(found) == 1 and found[0] in olds)
+                votes = Counter(old for old in self._sole_owners(index) if old in in_gap)
                 best = [old for old, count in votes.items() if count == max(votes.values())]
                 if len(olds) == len(news) and (not best or olds[position] in best):
                     best = [olds[position]]
@@ -119,14 +121,23 @@ class Pairing:
                     self.pairs[index] = best[0]
                     free.remove(best[0])
 
-    def replaced(self) -> Iterator[int]:
-        """Yields the unpaired old elements that a new one may stand for. The others were removed."""
+    def _sole_owners(self, new: int) -> Iterator[int]:
+        """Yields an old element for each value of a new one that no other old element has."""
+        owners = (self._owners.get(leaf, []) for leaf in _leaves(self._news[new]))
+        return (found[0] for found in owners if len(found) == 1)
+
+    def replaced(self, matters: Callable[[int], bool]) -> Iterator[int]:
+        """Yields the unpaired old elements that matter, and that a new one may stand for. The others were removed."""
         news, common = self._new_left(), {leaf for leaf, found in self._owners.items() if len(found) > 1}
-        taken = set(self.pairs.values())
+        taken, sharing = set(self.pairs.values()), defaultdict(set)
+        for new in news:
+            for old in self._sole_owners(new):
+                sharing[old].add(new)
         for anchor, olds in self._old_gaps.items():
             is_filled = any(index not in self.pairs for index in self._new_gaps.get(anchor, ()))
-            for old in (index for index in olds if index not in taken):
-                if is_filled or any(is_related(self._olds[old], self._news[new], self._tags, common) for new in news):
+            for old in (index for index in olds if index not in taken and matters(index)):
+                candidates = (self._news[new] for new in (news if len(news) <= _MAX_COMPARED else sharing[old]))
+                if is_filled or any(is_related(self._olds[old], new, self._tags, common) for new in candidates):
                     yield old
 
 

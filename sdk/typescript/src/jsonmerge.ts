@@ -127,7 +127,8 @@ export class Merger {
       if (origin) known.push([index, indexes.get(origin) ?? -1]);
     }
     const pairing = new Pairing(olds, value, known, this.isTag);
-    for (const old of pairing.replaced((index) => parts.get(index)?.parts !== undefined)) this.replaced.push(parts.get(old) as Part);
+    const isAtRisk = (index: number) => parts.has(index) && !unknownKeys(parts.get(index) as Part).next().done;
+    for (const old of pairing.replaced(isAtRisk)) this.replaced.push(parts.get(old) as Part);
     const merged = Array.from(value, (item, index) => this.merge(parts.get(pairing.pairs.get(index) ?? -1), item));
     for (const [index, item] of value.length > 0 || olds.length === 0 ? skipped : []) merged.splice(index, 0, item);
     return merged;

@@ -6,6 +6,8 @@ export type IsTag = (key: string, value: string) => boolean;
 
 const IDS = ["id", "_id", "uuid"];
 const TYPES = ["type", "kind"];
+/** Among more new elements than this, only those that share a distinctive value with an old one can be its copy. */
+const MAX_COMPARED = 32;
 
 const sortOf = (value: unknown) => (Array.isArray(value) ? "array" : value instanceof Digits || typeof value === "bigint" ? "number" : typeof value);
 const leafOf = (path: string, value: unknown) => `${path}=${textOf(value)}`;
@@ -69,9 +71,12 @@ export class Pairing {
   /** Returns the unpaired old elements that a new one may stand for, among the given ones. The others were removed. */
   replaced(matters: (old: number) => boolean): number[] {
     const news = this.newLeft(), isCommon = (leaf: string) => (this.owners.get(leaf)?.length ?? 0) > 1;
+    const sharing = new Map<number, number[]>();
+    for (const index of news) for (const old of new Set(this.soleOwners(this.news[index]))) append(sharing, old, index);
+    const candidates = (old: number) => (news.length <= MAX_COMPARED ? news : sharing.get(old) ?? []);
     return [...this.oldGaps].flatMap(([anchor, olds]) => {
       const isFilled = this.newGaps.get(anchor)?.some((index) => !this.pairs.has(index));
-      const hasCopy = (old: number) => news.some((index) => isRelated(this.olds[old], this.news[index], this.isTag, isCommon));
+      const hasCopy = (old: number) => candidates(old).some((index) => isRelated(this.olds[old], this.news[index], this.isTag, isCommon));
       return olds.filter((old) => !this.taken.has(old) && matters(old) && (isFilled || hasCopy(old)));
     });
   }
@@ -122,12 +127,19 @@ export class Pairing {
     }
   }
 
+  /** Yields an old element for each leaf of a value that no other old element has. */
+  private *soleOwners(value: unknown): Generator<number> {
+    for (const leaf of leaves(value)) {
+      const [old, other] = this.owners.get(leaf) ?? [];
+      if (old !== undefined && other === undefined) yield old;
+    }
+  }
+
   private mostAlike(value: unknown, candidates: ReadonlySet<number>): number[] {
     const votes = new Map<number, number>();
     let most = 0;
-    for (const leaf of leaves(value)) {
-      const [old = -1, other] = this.owners.get(leaf) ?? [];
-      if (other !== undefined || !candidates.has(old)) continue;
+    for (const old of this.soleOwners(value)) {
+      if (!candidates.has(old)) continue;
       const count = (votes.get(old) ?? 0) + 1;
       votes.set(old, count);
       most = Math.max(most, count);

@@ -1,8 +1,9 @@
 // JSON fields without a library of schemas.
-import { deepStrictEqual as equal, rejects, throws } from "node:assert";
+import { deepStrictEqual as equal, ok, rejects, throws } from "node:assert";
 import { test } from "node:test";
 import { App, Client, decode, json, marshal, oneof, str, unmarshal } from "writ";
 import { parseObject } from "../dist/json.js";
+import { Merger, aligned } from "../dist/jsonmerge.js";
 import { parseNumbers } from "../dist/jsontext.js";
 
 const app = new App("docs.v1"), Doc = app.message("Doc", { data: json(1) }), Text = app.message("Text", { data: str(1) });
@@ -97,4 +98,25 @@ test("a put loads an unread entry only after reading unknown keys", () => {
   };
   equal(run('{"n":1.50}').entries?.map(({ value }) => unmarshal(Text, value.data).data), ['{"n":1.50}', '{"n":1.50}', '{"n":1.5}']);
   equal(run('{"n":1.50,"x":1}'), { need: { table: "docs", from: bytes("z") } });
+});
+
+/** Returns what to store after a schema has read a value and a handler has changed it, and a key that is lost. */
+function merged(stored, read, next) {
+  const merger = new Merger(() => false);
+  return [merger.merge(aligned(stored, read, (kept) => kept), next), merger.lostKey()];
+}
+
+test("dropped elements are not compared with every new one", () => {
+  let reads = 0;
+  const list = (length, make) => Array.from({ length }, (_, n) => make(n));
+  const olds = list(400, (n) => ({ sku: `old${n}`, price: n, unit: "kg" })), kept = olds.slice(200);
+  const batch = list(200, (n) => ({ sku: `new${n}`, get price() { return reads++, n + 0.5; }, unit: "kg" }));
+  const storedWith = (unknown) => olds.map(({ sku, price }) => ({ sku, price, ...unknown }));
+  for (const stored of [storedWith({}), storedWith({ x: 1 })]) {
+    reads = 0;
+    const result = merged(stored, olds, [...kept, ...batch]);
+    ok(reads < 20 * batch.length, `${reads} reads`);
+    equal(result, [[...stored.slice(200), ...batch.map((item) => ({ ...item }))], undefined]);
+  }
+  equal(merged(storedWith({ x: 1 }), olds, [...kept, ...batch, { ...olds[7], price: -1 }])[1], [7, "x"]);
 });
