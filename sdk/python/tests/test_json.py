@@ -140,6 +140,14 @@ class Lists(unittest.TestCase):
         copy = read[7] | {"price": -1}
         self.assertEqual(merged(stored, read, [*read[100:], *batch, copy])[1], (7, "x"))
 
+    def test_filtered_elements_stay_until_their_list_changes(self) -> None:
+        stored, read = {"s": ["expired", "a"], "n": 0}, {"s": ["a"], "n": 0}
+        self.assertEqual(merged(stored, read, read | {"n": 1}), (stored | {"n": 1}, None))
+        self.assertEqual(merged(stored, read, read | {"s": ["a", "b"]}), ({"s": ["a", "b"], "n": 0}, None))
+        a, b = {"t": "a"}, {"t": "b"}
+        self.assertEqual(merged([{"t": "expired"}, a | {"x": 1}], [a], [a, b]), ([a | {"x": 1}, b], None))
+        self.assertEqual(merged([{"t": "newer", "x": 1}, a], [a], [a, b])[1], (0, "x"))
+
 
 def offers(apply: bool) -> tuple[writ.App, writ.Command, type]:
     @dataclass

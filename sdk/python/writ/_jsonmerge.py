@@ -20,6 +20,7 @@ class Part:
     path: Path
     parts: dict[str | int, "Part"] = field(default_factory=dict)  # only if the two differ
     skipped: dict[int, object] = field(default_factory=dict)  # the stored elements that reading has left out
+    shadowed: list["Part"] = field(default_factory=list)  # those of them in whose place another element was read
     family: object = None  # the class of the value, if it is known
 
     def own_unknown_keys(self) -> list[Path]:
@@ -29,7 +30,7 @@ class Part:
 
     def unknown_keys(self) -> Iterator[Path]:
         yield from self.own_unknown_keys()
-        for part in self.parts.values():
+        for part in (*self.parts.values(), *self.shadowed):
             yield from part.unknown_keys()
 
     def at(self, path: Path) -> "Part | None":
@@ -49,6 +50,7 @@ def aligned(stored: object, read: object, rules: Rules, path: Path = ()) -> Part
         sources = _sources(stored, read)
         part.parts = {new: aligned(stored[old], read[new], rules, (*path, new)) for new, old in sorted(sources.items())}
         part.skipped = {index: stored[index] for index in sorted(set(range(len(stored))) - set(sources.values()))}
+        part.shadowed = [aligned(stored[i], read[i], rules, (*path, i)) for i in part.skipped if i < len(read)]
     return part
 
 
@@ -104,7 +106,7 @@ class Merger:
     def _lost_keys(self, part: Part) -> Iterator[Path]:
         if part not in self._used:
             yield from part.own_unknown_keys()
-            for inner in part.parts.values():
+            for inner in (*part.parts.values(), *part.shadowed):
                 yield from self._lost_keys(inner)
 
     def merge(self, old: Part | None, new: object, value: object, path: Path = ()) -> object:
@@ -174,8 +176,11 @@ class Merger:
             self.merge(part.parts.get(pairing.pairs.get(index, -1)), item, values.get(index), (*path, index))
             for index, item in enumerate(new)
         ]
-        for index, item in part.skipped.items() if new or not part.read else ():
-            merged.insert(index, item)
+        if new == part.read:
+            for index, item in part.skipped.items():
+                merged.insert(index, item)
+        elif new:  # the skipped elements are dropped, or a list whose elements expire would grow forever
+            self._replaced += part.shadowed
         return merged
 
 

@@ -14,6 +14,8 @@ export interface Part {
   readonly parts?: ReadonlyMap<string | number, Part>;
   /** The stored elements that reading has left out. */
   readonly skipped?: readonly [number, unknown][];
+  /** Those of them in whose place another element was read. */
+  readonly shadowed?: readonly Part[];
 }
 
 /** Matches the parts of a stored tree with what reading has made of them. */
@@ -30,7 +32,9 @@ export function aligned(stored: unknown, read: unknown, rules: Rules, path: Path
   if (!Array.isArray(stored) || !Array.isArray(read)) return { stored, read, path };
   const pairs = sources(stored, read), taken = new Set(pairs.values());
   for (const [index, old] of [...pairs].sort(([a], [b]) => a - b)) parts.set(index, aligned(stored[old], read[index], rules, [...path, index]));
-  return { stored, read, path, parts, skipped: [...stored.entries()].filter(([old]) => !taken.has(old)) };
+  const skipped = [...stored.entries()].filter(([old]) => !taken.has(old));
+  const shadowed = skipped.filter(([old]) => old < read.length).map(([old, item]) => aligned(item, read[old], rules, [...path, old]));
+  return { stored, read, path, parts, skipped, shadowed };
 }
 
 /** Returns the index of the stored element by that of the read one. A schema may sort or filter an array. */
@@ -59,7 +63,7 @@ function ownUnknownKeys({ stored, read, path }: Part): Path[] {
 export function* unknownKeys(part: Part, except?: ReadonlySet<Part>): Generator<Path, void, undefined> {
   if (!part.parts || except?.has(part)) return;
   yield* ownUnknownKeys(part);
-  for (const inner of part.parts.values()) yield* unknownKeys(inner, except);
+  for (const inner of [...part.parts.values(), ...(part.shadowed ?? [])]) yield* unknownKeys(inner, except);
 }
 
 /** Builds the tree to store. It has the stored parts wherever the new value agrees with the one that was read. */
@@ -120,7 +124,7 @@ export class Merger {
     return Object.fromEntries(merged);
   }
 
-  private array({ read, parts = new Map(), skipped = [] }: Part, value: unknown[]): unknown[] {
+  private array({ read, parts = new Map(), skipped = [], shadowed = [] }: Part, value: unknown[]): unknown[] {
     const olds = read as unknown[], indexes = new Map(Array.from(parts, ([index, part]) => [part, index as number])), known: [number, number][] = [];
     for (const [index, item] of value.entries()) {
       const origin = this.origins.get(item);
@@ -130,7 +134,9 @@ export class Merger {
     const isAtRisk = (index: number) => parts.has(index) && !unknownKeys(parts.get(index) as Part).next().done;
     for (const old of pairing.replaced(isAtRisk)) this.replaced.push(parts.get(old) as Part);
     const merged = Array.from(value, (item, index) => this.merge(parts.get(pairing.pairs.get(index) ?? -1), item));
-    for (const [index, item] of value.length > 0 || olds.length === 0 ? skipped : []) merged.splice(index, 0, item);
+    // A change drops the skipped elements, or an array whose elements expire would grow forever.
+    if (isEqual(olds, value)) for (const [index, item] of skipped) merged.splice(index, 0, item);
+    else if (value.length > 0) for (const part of shadowed) this.replaced.push(part);
     return merged;
   }
 }

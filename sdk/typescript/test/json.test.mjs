@@ -120,3 +120,11 @@ test("dropped elements are not compared with every new one", () => {
   }
   equal(merged(storedWith({ x: 1 }), olds, [...kept, ...batch, { ...olds[7], price: -1 }])[1], [7, "x"]);
 });
+
+test("filtered elements stay until their array changes", () => {
+  const stored = { s: ["expired", "a"], n: 0 }, got = { s: ["a"], n: 0 }, a = { t: "a" }, b = { t: "b" };
+  equal(merged(stored, got, { ...got, n: 1 }), [{ ...stored, n: 1 }, undefined]);
+  equal(merged(stored, got, { ...got, s: ["a", "b"] }), [{ s: ["a", "b"], n: 0 }, undefined]);
+  equal(merged([{ t: "expired" }, { ...a, x: 1 }], [a], [a, b]), [[{ ...a, x: 1 }, b], undefined]);
+  equal(merged([{ t: "newer", x: 1 }, a], [a], [a, b])[1], [0, "x"]);
+});

@@ -178,7 +178,9 @@ test("elements keep their text", () => {
   equal(changed(lists, `{"a":[${ann}]}`, (old) => void (old.b = [old.a.pop()])), `{"a":[],"b":[${ann}]}`);
   equal(changed(z.record(z.string(), Account), `{"a":${ann},"b":${bob},"c":${cy}}`, ({ b }) => ({ b: { ...b } })), `{"b":${bob}}`);
   const filtered = z.array(z.string()).transform((items) => items.filter((item) => item !== "new"));
-  equal(changed(filtered, '["a","new","b"]', (old) => [...old, "c"]), '["a","new","b","c"]');
+  equal(changed(filtered, '["a","new","b"]', (old) => [...old, "c"]), '["a","b","c"]');
+  const named = z.preprocess((items) => items.filter((item) => item.name), z.array(Account));
+  match(changed(named, '[{"x":1},{"name":"a"}]', (old) => [...old, dan]), /data\.0\.x: is stored/);
 });
 
 test("removed keys are gone, and renames apply to untouched parts", () => {

@@ -263,7 +263,9 @@ class Merging(unittest.TestCase):
 
     def test_a_list_that_reading_sorts_or_filters(self) -> None:
         known = Annotated[list[str], BeforeValidator(lambda items: [item for item in items if item != "new"])]
-        self.assertEqual(changed(known, '["a","new","b"]', lambda old: old.append("c")), '["a","new","b","c"]')
+        self.assertEqual(changed(known, '["a","new","b"]', lambda old: old.append("c")), '["a","b","c"]')
+        named = Annotated[list[Account], BeforeValidator(lambda items: [item for item in items if "name" in item])]
+        self.assertIn("data.0.x: is stored", changed(named, '[{"x":1},{"name":"a"}]', lambda old: old * 2))
         self.assertEqual(changed(set[Plan], '["gold","free"]', lambda old: old.discard(Plan.FREE)), '["gold"]')
 
     def test_a_dict_keeps_the_handlers_order_and_removals(self) -> None:
