@@ -148,6 +148,14 @@ class Lists(unittest.TestCase):
         self.assertEqual(merged([{"t": "expired"}, a | {"x": 1}], [a], [a, b]), ([a | {"x": 1}, b], None))
         self.assertEqual(merged([{"t": "newer", "x": 1}, a], [a], [a, b])[1], (0, "x"))
 
+    def test_it_is_not_guessed_which_of_two_equal_scalars_was_removed(self) -> None:
+        for stored, new, result in [
+            (["gold", "plat", "a"], ["?", "a"], ["?", "a"]),
+            (["gold", "plat", "a"], ["?", "?"], ["gold", "plat"]),
+            (["gold", "gold", "a"], ["?", "a"], ["gold", "a"]),
+        ]:
+            self.assertEqual(merged(stored, ["?", "?", "a"], new), (result, None))
+
 
 def offers(apply: bool) -> tuple[writ.App, writ.Command, type]:
     @dataclass

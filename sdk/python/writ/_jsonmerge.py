@@ -1,5 +1,6 @@
 """Applies a handler's changes to a stored text, so that whatever the model does not know stays."""
 
+from collections import defaultdict
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
@@ -172,16 +173,25 @@ class Merger:
         pairing = Pairing(part.read, new, known, self._tags)
         at_risk = {index for index, inner in part.parts.items() if any(inner.unknown_keys())}
         self._replaced += [part.parts[index] for index in pairing.replaced(at_risk.__contains__)]
-        merged = [
-            self.merge(part.parts.get(pairing.pairs.get(index, -1)), item, values.get(index), (*path, index))
-            for index, item in enumerate(new)
-        ]
+        doubtful = _doubtful(part, set(pairing.pairs.values()))
+        olds = {index: part.parts.get(old) for index, old in pairing.pairs.items() if old not in doubtful}
+        merged = [self.merge(olds.get(i), item, values.get(i), (*path, i)) for i, item in enumerate(new)]
         if new == part.read:
             for index, item in part.skipped.items():
                 merged.insert(index, item)
         elif new:  # the skipped elements are dropped, or a list whose elements expire would grow forever
             self._replaced += part.shadowed
         return merged
+
+
+def _doubtful(part: Part, kept: Container[str | int]) -> set[str | int]:
+    """Returns the scalars in a list that read as equal but are stored differently, if only some of them are kept."""
+    equals: defaultdict[object, list[str | int]] = defaultdict(list)
+    for index, inner in part.parts.items():
+        if not isinstance(inner.read, (dict, list)):
+            equals[inner.read].append(index)
+    reduced = (group for group in equals.values() if any(index not in kept for index in group))
+    return {index for group in reduced if len({render(part.parts[i].stored) for i in group}) > 1 for index in group}
 
 
 def completed(tree: object, whole: object) -> object:

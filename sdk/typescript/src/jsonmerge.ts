@@ -1,6 +1,6 @@
 /** Applies a handler's changes to a stored text, so that whatever the schema does not know stays. */
-import { type IsTag, Pairing, isOtherVariant, isRelated } from "./jsonpairs.js";
-import { type Members, type Path, entriesOf, isEqual, isMembers, partOf } from "./jsontext.js";
+import { type IsTag, Pairing, append, isOtherVariant, isRelated } from "./jsonpairs.js";
+import { type Members, type Path, entriesOf, isEqual, isMembers, partOf, textOf } from "./jsontext.js";
 
 /** Returns a stored object after the schema's renames and removals. */
 export type Rules = (stored: Members, read: Members, path: Path) => Members;
@@ -133,12 +133,24 @@ export class Merger {
     const pairing = new Pairing(olds, value, known, this.isTag);
     const isAtRisk = (index: number) => parts.has(index) && !unknownKeys(parts.get(index) as Part).next().done;
     for (const old of pairing.replaced(isAtRisk)) this.replaced.push(parts.get(old) as Part);
-    const merged = Array.from(value, (item, index) => this.merge(parts.get(pairing.pairs.get(index) ?? -1), item));
+    const unsure = doubtful(parts, new Set(pairing.pairs.values()));
+    const merged = Array.from(value, (item, index) => {
+      const old = pairing.pairs.get(index) ?? -1;
+      return this.merge(unsure.has(old) ? undefined : parts.get(old), item);
+    });
     // A change drops the skipped elements, or an array whose elements expire would grow forever.
     if (isEqual(olds, value)) for (const [index, item] of skipped) merged.splice(index, 0, item);
     else if (value.length > 0) for (const part of shadowed) this.replaced.push(part);
     return merged;
   }
+}
+
+/** Returns the scalars in an array that read as equal but are stored differently, if only some of them are kept. */
+function doubtful(parts: ReadonlyMap<string | number, Part>, kept: ReadonlySet<string | number>): Set<string | number> {
+  const equals = new Map<string, (string | number)[]>();
+  for (const [index, { read }] of parts) if (!isMembers(read) && !Array.isArray(read)) append(equals, textOf(read), index);
+  const reduced = [...equals.values()].filter((group) => group.some((index) => !kept.has(index)));
+  return new Set(reduced.filter((group) => new Set(group.map((index) => textOf(parts.get(index)?.stored))).size > 1).flat());
 }
 
 /** Returns a tree with the keys that only whole has. With given, it adds none that given has, or that were removed. */

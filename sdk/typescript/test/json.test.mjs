@@ -128,3 +128,11 @@ test("filtered elements stay until their array changes", () => {
   equal(merged([{ t: "expired" }, { ...a, x: 1 }], [a], [a, b]), [[{ ...a, x: 1 }, b], undefined]);
   equal(merged([{ t: "newer", x: 1 }, a], [a], [a, b])[1], [0, "x"]);
 });
+
+test("it is not guessed which of two equal scalars was removed", () => {
+  for (const [stored, next, result] of [
+    [["gold", "plat", "a"], ["?", "a"], ["?", "a"]],
+    [["gold", "plat", "a"], ["?", "?"], ["gold", "plat"]],
+    [["gold", "gold", "a"], ["?", "a"], ["gold", "a"]],
+  ]) equal(merged(stored, ["?", "?", "a"], next), [result, undefined]);
+});
