@@ -190,6 +190,13 @@ test("removed keys are gone, and renames apply to untouched parts", () => {
   equal(changed(undefined, '{"a":1.50,"b":2,"c":3}', ({ a }) => ({ b: 2, a })), '{"b":2,"a":1.50}');
 });
 
+test("only a handler masks a stored value", () => {
+  const mask = (card) => `**${card.slice(-2)}`;
+  for (const [card, stored] of [[z.string().transform(mask), "4242"], [z.string(), "**42"]]) {
+    equal(changed(z.object({ card }), '{"card":"4242","x":1}', (old) => void (old.card = mask(old.card))), `{"card":"${stored}","x":1}`);
+  }
+});
+
 test("a new element gets its defaults", () => {
   const schema = z.array(z.object({ n: z.number(), on: z.boolean().default(true), id: z.string().default(randomUUID) }));
   match(changed(schema, '[{"n":1,"id":"a","x":1}]', (old) => [...old, { n: 2 }]), /^\[{"n":1,"id":"a","x":1},{"n":2,"on":true,"id":"[^"]{36}"}]$/);

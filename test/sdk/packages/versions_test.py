@@ -268,6 +268,15 @@ class Merging(unittest.TestCase):
         self.assertIn("data.0.x: is stored", changed(named, '[{"x":1},{"name":"a"}]', lambda old: old * 2))
         self.assertEqual(changed(set[Plan], '["gold","free"]', lambda old: old.discard(Plan.FREE)), '["gold"]')
 
+    def test_only_a_handler_masks_a_stored_value(self) -> None:
+        def mask(card: str) -> str:
+            return "**" + card[-2:]
+
+        for hint, card in (Annotated[str, BeforeValidator(mask)], "4242"), (str, "**42"):
+            model = create_model("M", card=(hint, ...))
+            text = changed(model, '{"card":"4242","x":1}', lambda old: setattr(old, "card", mask(old.card)))
+            self.assertEqual(text, f'{{"card":"{card}","x":1}}')
+
     def test_a_dict_keeps_the_handlers_order_and_removals(self) -> None:
         stored = '{"a":1.50,"b":2,"c":3}'
         self.assertEqual(changed(dict[str, Any], stored, lambda d: {"b": 2, "a": d["a"]}), '{"b":2,"a":1.50}')
