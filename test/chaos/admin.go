@@ -12,7 +12,6 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
@@ -32,7 +31,7 @@ type Links struct {
 func Dial(view View) (*Links, error) {
 	l := &Links{view: view, conns: map[string]*grpc.ClientConn{}}
 	for _, node := range view.Nodes() {
-		conn, err := dial(view.Addrs(node).GRPC)
+		conn, err := dial(view.Addrs(node).GRPC, credentialsOf(view))
 		if err != nil {
 			return nil, errors.Join(err, l.Close())
 		}
@@ -42,11 +41,11 @@ func Dial(view View) (*Links, error) {
 }
 
 // dial connects lazily and comes back quickly after a node's restart.
-func dial(addr string) (*grpc.ClientConn, error) {
-	conn, err := grpc.NewClient(addr,
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
+func dial(addr string, c Credentials) (*grpc.ClientConn, error) {
+	options := append(dialOptions(c),
 		grpc.WithConnectParams(quickReconnect()),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(64<<20), grpc.MaxCallSendMsgSize(64<<20)))
+	conn, err := grpc.NewClient(addr, options...)
 	if err != nil {
 		return nil, fmt.Errorf("dial %s: %w", addr, err)
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"time"
 
@@ -15,6 +16,8 @@ import (
 // CLI runs subcommands of the program.
 type CLI struct {
 	Binary string
+	// Credentials are those of the cluster, or nil if it is open.
+	Credentials Credentials
 }
 
 // Result is what a subcommand left behind.
@@ -27,6 +30,9 @@ type Result struct {
 func (c CLI) Run(ctx context.Context, args ...string) (Result, error) {
 	cmd := exec.CommandContext(ctx, c.Binary, args...)
 	cmd.SysProcAttr = childAttributes()
+	if c.Credentials != nil {
+		cmd.Env = append(os.Environ(), c.Credentials.CommandEnv(args)...)
+	}
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errs
 	err := cmd.Run()

@@ -25,7 +25,7 @@ func fill(t *testing.T, dir string, left uint64) { t.Helper(); must(t, fillDisk(
 // again.
 func TestProcessFullDisk(t *testing.T) {
 	beside(t)
-	r := prepare(t, ProcessConfig{Args: []string{"--free-min-mb", lowDiskMB}})
+	r := prepare(t, ProcessConfig{Args: []string{"--free-min-mb", lowDiskMB}, Credentials: newCredentials(t)})
 	const node = "n2"
 	if err := r.process.MakeSmall(node, smallDiskSize); err != nil {
 		t.Skipf("SKIP: %v", err)

@@ -7,15 +7,16 @@ import (
 
 	writv1 "writ/proto/writ/v1"
 	"writ/test/helpers/grpcguide"
+	"writ/test/helpers/secured"
 )
 
 // The channels of the gRPC guide hide a frozen node. The Python stubs are imported beside the library.
 func TestGRPCChannelSurvivesAFrozenNode(t *testing.T) {
 	term := newTerminal(t, "protoc", "grpc_python_plugin", "/usr/bin/python3")
-	r := start(t, ProcessConfig{})
+	r := start(t, ProcessConfig{Credentials: newCredentials(t)})
 	config, err := os.ReadFile("../../deploy/grpc/service_config.json")
 	must(t, err)
-	conn, err := grpcguide.Connect(Endpoints(r.cluster, r.cluster.Nodes()...), string(config), nil, "")
+	conn, err := grpcguide.Connect(Endpoints(r.cluster, r.cluster.Nodes()...), string(config), r.credentials.TLS(), r.credentials.Token(secured.Read))
 	must(t, err)
 	defer func() { _ = conn.Close() }()
 	read := func(int) error {
@@ -28,12 +29,12 @@ func TestGRPCChannelSurvivesAFrozenNode(t *testing.T) {
 PYTHONPATH="stubs:$TREE/sdk/python:$TREE/examples/python" /usr/bin/python3 - <<END
 import os, signal
 from writ import Client
-from deposit import connect, deposit
-entities = connect("ipv4:%s")
+from deposit import connect_with_tls, deposit
+entities = connect_with_tls("ipv4:%s", "127.0.0.1", open(%q, "rb").read(), %q)
 for n in range(40):
     if n == 30:
         os.kill(%d, signal.SIGSTOP)
     deposit(entities, f"order-{n}")
-END`, r.addr(), r.process.latest("n2").PID()), 0, ": 20000 EUR")
+END`, r.addr(), r.credentials.CA(), r.credentials.Token(secured.Application), r.process.latest("n2").PID()), 0, ": 20000 EUR")
 	r.each(30, read)
 }

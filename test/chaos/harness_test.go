@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,6 +20,7 @@ import (
 	"writ/internal/tools/suite"
 	accountv1 "writ/proto/writ/account/v1"
 	"writ/test/check"
+	"writ/test/helpers/secured"
 )
 
 // buildNode builds the program; WRIT_NODE names one that exists. buildNext builds the
@@ -133,8 +135,16 @@ type rig struct {
 	cli     CLI
 	links   *Links
 	client  *client.Client
+	// credentials is nil in an open cluster.
+	credentials *secured.Credentials
 	// side is what was done beside the load.
 	side *History
+}
+
+// newCredentials returns credentials with which the platform operator's token runs the cluster.
+func newCredentials(t *testing.T, hosts ...net.IP) *secured.Credentials {
+	t.Helper()
+	return secured.New(t, secured.Options{Operator: true, Hosts: hosts})
 }
 
 // prepare makes a cluster of processes that does not run yet.
@@ -163,6 +173,10 @@ func rigOf(t *testing.T, cluster Cluster, process *Process) *rig {
 	binary, err := buildNode()
 	must(t, err)
 	r := &rig{t: t, cluster: cluster, process: process, cli: CLI{Binary: binary}, side: check.NewHistory()}
+	if credentials, ok := credentialsOf(cluster).(*secured.Credentials); ok {
+		r.credentials, r.cli.Credentials = credentials, credentials
+		credentials.CheckLogs(t, process.config.Dir)
+	}
 	t.Cleanup(r.close)
 	r.connect()
 	return r
@@ -186,7 +200,7 @@ func (r *rig) connect() {
 	var err error
 	r.links, err = Dial(r.cluster)
 	must(r.t, err)
-	r.client, err = client.New(client.Config{Addresses: Endpoints(r.cluster, r.cluster.Nodes()...)})
+	r.client, err = client.New(r.credentials.Client(Endpoints(r.cluster, r.cluster.Nodes()...)...))
 	must(r.t, err)
 }
 

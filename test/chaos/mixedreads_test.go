@@ -16,7 +16,7 @@ func (r *rig) readAcrossVersions(ctx context.Context, upgraded string, others ..
 	r.t.Helper()
 	var doors []WeightedDoor
 	for _, node := range append([]string{upgraded}, others...) {
-		c, err := client.New(client.Config{Addresses: []string{r.cluster.Addrs(node).GRPC}})
+		c, err := client.New(r.credentials.Client(r.cluster.Addrs(node).GRPC))
 		must(r.t, err)
 		defer func() { _ = c.Close() }()
 		doors = append(doors, WeightedDoor{&Library{Client: c}, 1})

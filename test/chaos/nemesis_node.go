@@ -37,8 +37,11 @@ const (
 
 // debug asks a node for a fault of its own. Its program must have fault points.
 func debug(v View, node, path string, form url.Values) error {
-	asking := http.Client{Timeout: 5 * time.Second}
-	res, err := asking.PostForm("http://"+v.Addrs(node).HTTP+path, form)
+	scheme, asking := "http://", http.Client{Timeout: 5 * time.Second}
+	if config := credentialsOf(v).TLS(); config != nil {
+		scheme, asking.Transport = "https://", &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}
+	}
+	res, err := asking.PostForm(scheme+v.Addrs(node).HTTP+path, form)
 	if err != nil {
 		return fmt.Errorf("%s of %s: %w", path, node, err)
 	}

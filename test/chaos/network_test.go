@@ -33,6 +33,20 @@ func prepareLAN(t *testing.T, config ProcessConfig) (*rig, *Networked) {
 	return rigOf(t, n, n.Process), n
 }
 
+// prepareSecuredLAN is prepareLAN with TLS and tokens.
+func prepareSecuredLAN(t *testing.T, config ProcessConfig) *rig {
+	t.Helper()
+	skipWithoutLAN(t)
+	n, err := NewNetworked(withDefaults(t, config))
+	must(t, err)
+	var hosts []net.IP
+	for _, node := range n.Nodes() {
+		hosts = append(hosts, net.ParseIP(n.seat(node).IP))
+	}
+	n.config.Credentials = newCredentials(t, hosts...)
+	return rigOf(t, n, n.Process)
+}
+
 // The driver's network by itself: each fault does what it says, can be undone, and
 // outlives a node; a signal reaches the node.
 func TestDriverNetwork(t *testing.T) {
@@ -148,7 +162,7 @@ func TestProcessNemesis(t *testing.T) {
 	beside(t)
 	binary, err := buildFaults() // its runs are so small that the faults strike merges
 	must(t, err)
-	r, _ := prepareLAN(t, ProcessConfig{Binary: binary, Args: []string{"--free-min-mb", lowDiskMB}})
+	r := prepareSecuredLAN(t, ProcessConfig{Binary: binary, Args: []string{"--free-min-mb", lowDiskMB}})
 	singles := []Fault{FaultCut, FaultOneWay, FaultHalf, FaultLoss, FaultSlow}
 	if long() {
 		must(t, r.process.MakeSmall("n2", smallDiskSize))

@@ -34,6 +34,8 @@ type ProcessConfig struct {
 	Args []string
 	// LAN is the network that the nodes have seats in; nil: they are all on loopback.
 	LAN *LAN
+	// Credentials secure the nodes. If they are nil, the nodes use neither TLS nor tokens.
+	Credentials Credentials
 }
 
 // Process is a cluster of processes. It implements [Cluster].
@@ -50,7 +52,8 @@ type Process struct {
 // child is one node; its fields are guarded by Process.mu.
 type child struct {
 	process.Node
-	seat *Seat // nil on loopback
+	seat *Seat    // nil on loopback
+	env  []string // see SetEnv
 }
 
 // NewProcess prepares the nodes' addresses and directories; nothing runs yet.
@@ -137,7 +140,7 @@ func (p *Process) SetBinary(name, binary string) {
 func (p *Process) SetEnv(name string, env ...string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.nodes[name].Env = env
+	p.nodes[name].env = env
 }
 
 // SetDir gives a node another data directory.
@@ -185,6 +188,8 @@ func (p *Process) gossip(names []string) []string {
 	}
 	return addrs
 }
+
+func (p *Process) credentials() Credentials { return p.config.Credentials }
 
 // Nodes implements [View].
 func (p *Process) Nodes() []string {
@@ -254,6 +259,7 @@ func (p *Process) Start(node string) error {
 	if n.Running() {
 		return fmt.Errorf("start %s: it runs already", node)
 	}
+	n.Env = slices.Concat(credentialsOf(p).NodeEnv(), n.env)
 	if err := n.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", node, err)
 	}

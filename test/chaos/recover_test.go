@@ -19,13 +19,13 @@ import (
 func TestProcessForcedRecovery(t *testing.T) {
 	beside(t)
 	ctx, began := within(t, 5*time.Minute), time.Now()
-	old := start(t, ProcessConfig{Args: []string{"--shards", "2"}})
+	old := start(t, ProcessConfig{Args: []string{"--shards", "2"}, Credentials: newCredentials(t)})
 	old.kill("n3") // so n1 is part of every majority
 	w := NewWorkload(WorkloadConfig{Seed: seed(t), Clients: 4, Accounts: 16, OpsPerClient: 40}, []WeightedDoor{{&Library{Client: old.client}, 1}})
 	w.Run(ctx)
 	archive := t.TempDir()
 	old.backUp(archive)
-	r := prepare(t, ProcessConfig{Nodes: []string{"a", "b", "c"}})
+	r := prepare(t, ProcessConfig{Nodes: []string{"a", "b", "c"}, Credentials: old.credentials})
 	recovery := []string{"cluster", "recover", old.process.Dir("n1")}
 	into := slices.Concat(recovery, []string{"--id", "b", "--dir", r.process.Dir("b")})
 	r.refuses("stop node n1 first", into...)

@@ -117,10 +117,10 @@ func (r *rig) writ(code int, says string, args ...string) string {
 // web gives status and body of the answer to a request.
 func (r *rig) web(node, method, path, body string, header http.Header) string {
 	r.t.Helper()
-	req, err := http.NewRequestWithContext(within(r.t, time.Minute), method, "http://"+r.cluster.Addrs(node).HTTP+path, strings.NewReader(body))
+	req, err := http.NewRequestWithContext(within(r.t, time.Minute), method, r.credentials.URL(r.cluster.Addrs(node).HTTP+path), strings.NewReader(body))
 	must(r.t, err)
 	req.Header = header
-	res, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}).Do(req)
+	res, err := (&http.Client{Transport: r.credentials.Transport()}).Do(req)
 	must(r.t, err)
 	defer res.Body.Close()
 	text, err := io.ReadAll(res.Body)

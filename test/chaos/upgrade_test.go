@@ -47,7 +47,7 @@ func TestProcessUpgradeToNext(t *testing.T) {
 // operator's word lets the new format appear. Then the old version is refused by
 // name, with its directory and without.
 func testUpgrade(t *testing.T, old, next string, from, to uint32) {
-	r := start(t, ProcessConfig{Binary: old})
+	r := start(t, ProcessConfig{Binary: old, Credentials: newCredentials(t)})
 	nodes := r.cluster.Nodes()
 	ctx := within(t, 10*time.Minute)
 
@@ -102,7 +102,7 @@ func testUpgrade(t *testing.T, old, next string, from, to uint32) {
 	r.wantFormats(ctx, from)
 	// The old binary's check finds nothing, although Writ's own stored messages may have new fields.
 	r.writ(0, "", "entities", "rewrite", "--kind", "account", "--prefix", "none")
-	if res, err := (CLI{Binary: old}).Run(ctx, "check", "--addr", r.addr()); err != nil || !strings.HasPrefix(string(res.Stdout), "0 breaking changes, 0 warnings") {
+	if res, err := (CLI{Binary: old, Credentials: r.credentials}).Run(ctx, "check", "--addr", r.addr()); err != nil || !strings.HasPrefix(string(res.Stdout), "0 breaking changes, 0 warnings") {
 		t.Errorf("writ check before the rollback: %v: %s%s", err, res.Stdout, res.Stderr)
 	}
 	phase("back", func() {
