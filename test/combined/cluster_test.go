@@ -18,19 +18,18 @@ import (
 	"writ/cmd/node/node"
 	points "writ/internal/base/fault"
 	"writ/internal/base/platform/heap"
+	"writ/test/helpers/secured"
 )
 
 const (
 	grpcPort, httpPort, gossipPortNumber, raftPort = 7400, 7401, 7402, 7403
 
-	operatorToken = "the-token-of-the-operator"
-	clientToken   = "the-token-of-the-clients"
 	// limitedTenant may have only a few calls in progress.
 	limitedTenant = "small"
-	tokenTable    = `{
-		"` + operatorToken + `": {"tenant": "default", "admin": true, "tenants": ["*"]},
-		"` + clientToken + `": {"tenant": "default", "tenants": ["acme", "` + limitedTenant + `"]},
-		"the-token-of-a-small-tenant": {"tenant": "` + limitedTenant + `", "limits": {"in_flight": 4}}}`
+	// scheduleTenant is the tenant in which the schedules of kinds run.
+	scheduleTenant = "default"
+	// maxMachines is the number of addresses in the nodes' certificate.
+	maxMachines = 16
 
 	// clusterWindow is the window of sinks, and of kinds that have none.
 	clusterWindow = time.Minute
@@ -65,9 +64,11 @@ type machine struct {
 	harms map[points.Name]func() error
 }
 
+func firstAddress() netip.Addr { return netip.AddrFrom4([4]byte{127, 77, 0, 1}) }
+
 // addMachine adds a machine that has an empty disk, and the lowest free address.
 func (w *world) addMachine(name string, r release) *machine {
-	m := &machine{name: name, ip: netip.AddrFrom4([4]byte{127, 77, 0, 1}), release: r, downSince: time.Now(), harms: map[points.Name]func() error{}}
+	m := &machine{name: name, ip: firstAddress(), release: r, downSince: time.Now(), harms: map[points.Name]func() error{}}
 	for slices.ContainsFunc(w.nodes, func(other *machine) bool { return other.ip == m.ip }) {
 		m.ip = m.ip.Next()
 	}
@@ -96,13 +97,32 @@ func (w *world) writeFile(name, content string) string {
 }
 
 func (w *world) writeCredentials() {
-	w.writeFile("tokens.json", tokenTable)
+	options := secured.Options{
+		Operator: random(w.seed, "operator").IntN(2) == 0,
+		Kinds:    []string{string(agentKind), modelSink, sinkName, sourceName, string(totalKind)},
+		Tenants:  []string{scheduleTenant, limitedTenant},
+		Tokens: map[string]secured.Entry{
+			"the-token-of-a-small-tenant": {Tenant: limitedTenant, Limits: map[string]int{"in_flight": 4}},
+			"the-token-of-the-schedules":  {Tenant: scheduleTenant},
+		},
+	}
+	for number := range numberOfKinds {
+		options.Kinds = append(options.Kinds, drawKind(w.seed, number).name)
+	}
+	for ip := firstAddress(); len(options.Hosts) < maxMachines; ip = ip.Next() {
+		options.Hosts = append(options.Hosts, ip.AsSlice())
+	}
 	w.must(os.MkdirAll(w.path("secrets"), 0o700))
+	var err error
+	w.credentials, err = secured.Write(w.dir, options)
+	w.must(err)
 }
 
 // newClient returns a client of some nodes. An attemptTimeout of 0 means the default.
 func (w *world) newClient(attemptTimeout time.Duration, addresses ...string) *client.Client {
-	c, err := client.New(client.Config{Addresses: addresses, Token: clientToken, AttemptTimeout: attemptTimeout})
+	config := w.credentials.Client(addresses...)
+	config.AttemptTimeout = attemptTimeout
+	c, err := client.New(config)
 	w.must(err)
 	return c
 }
@@ -174,11 +194,11 @@ func (w *world) tryStart(m *machine) error {
 		FreeMin: 1 << 20, DeadNodeGrace: drawn(w, "dead node grace", 5*time.Minute, 10*time.Second, 30*time.Second),
 		Cluster: "combined", Shards: uint32(w.tree), Join: w.addresses(gossipPortNumber),
 		GRPC: m.address(grpcPort), HTTP: m.address(httpPort), Gossip: m.address(gossipPortNumber), Raft: m.address(raftPort),
-		Tokens: w.path("tokens.json"), GossipKey: "dGhlLWtleS1vZi1nb3NzaQ==", Secrets: w.path("secrets"),
-		Window: clusterWindow, RetryHorizon: retryHorizon, Kinds: w.kinds(m.release), Limits: w.limits,
+		Secrets: w.path("secrets"), Window: clusterWindow, RetryHorizon: retryHorizon, Kinds: w.kinds(m.release), Limits: w.limits,
 		Clock: func() time.Time { return time.Now().Add(time.Duration(m.clockError.Load())).Round(0) }, ClockStepHold: clockStepHold,
 	}
 	config.Logger = slog.New(slog.NewTextHandler(nodeLog{w}, nil)).With(slog.String("node", m.name))
+	w.credentials.Configure(&config)
 	var err error
 	if m.endRestart != nil {
 		defer m.endRestart()
@@ -205,6 +225,9 @@ func (l nodeLog) Write(line []byte) (int, error) {
 	}
 	if says(`msg="compacted the shard file"`) {
 		l.w.count(fileRewritten)
+	}
+	if err := l.w.credentials.Unexpected(); err != nil {
+		l.w.report(violated("no node refuses a call of another node, or of a token that the manual allows", "%q", err))
 	}
 	injected := says(syscall.EIO.Error())
 	if says(`msg="replica failed"`) && !injected || says(`msg="replica quarantined"`) || says(" is corrupt") {

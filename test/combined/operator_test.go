@@ -36,13 +36,13 @@ func (o output) err() error {
 	return nil
 }
 
-// writ runs a subcommand against the cluster, with the operator's token.
+// writ runs a subcommand against the cluster, with the narrowest token.
 func (w *world) writ(args ...string) output {
 	return w.writOf(nil, args, w.connection()...)
 }
 
 func (w *world) connection() []string {
-	return []string{"--addr", strings.Join(w.addresses(grpcPort), ","), "--token", operatorToken}
+	return []string{"--addr", strings.Join(w.addresses(grpcPort), ",")}
 }
 
 // writOf runs a subcommand of a release's binary. The release may be nil if the subcommand needs no kinds.
@@ -57,6 +57,7 @@ func (w *world) writOf(r release, args []string, more ...string) output {
 }
 
 func (w *world) execute(ctx context.Context, r release, args []string, stdout, stderr io.Writer) int {
+	args = w.credentials.Args(args...)
 	if r == nil {
 		return cli.Run(ctx, args, stdout, stderr)
 	}

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/platform/socket"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 	"writ/test/check"
@@ -30,7 +29,7 @@ func (a *application) setUpPayments() {
 	a.processor.start()
 	w.writeFile("secrets/"+sourceName, base64.StdEncoding.EncodeToString([]byte(webhookSecret)))
 	sinks := fmt.Sprintf(`{%q: {"tenants": ["*"], "http": {"url": "http://%s/charges", "key_window": %q}}}`, sinkName, processorAddress, a.processor.keyWindow)
-	sources := fmt.Sprintf(`{%q: {"webhook": {"secret": "secret:%s"}}}`, sourceName, sourceName)
+	sources := fmt.Sprintf(`{%q: {"tenant": %q, "webhook": {"secret": "secret:%s"}}}`, sourceName, tenants()[0], sourceName)
 	w.insist("sinks", "set", "-f", w.writeFile("sinks.json", sinks))
 	if a.all[0].webhooks {
 		w.insist("sources", "set", "-f", w.writeFile("sources.json", sources))
@@ -63,7 +62,7 @@ func postWebhook(w *world, address, id, cause string) (status int, err error) {
 	ctx, cancel := context.WithTimeout(w.ctx, 10*time.Second)
 	defer cancel()
 	body, now := fmt.Sprintf(`{"type": "do", "id": %q, "cause": %q}`, id, cause), fmt.Sprint(time.Now().Unix())
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+address+"/in/"+sourceName, strings.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, w.credentials.URL(address+"/in/"+sourceName), strings.NewReader(body))
 	if err != nil {
 		return 0, err
 	}
@@ -72,8 +71,7 @@ func postWebhook(w *world, address, id, cause string) (status int, err error) {
 	req.Header.Set("Webhook-Id", cause)
 	req.Header.Set("Webhook-Timestamp", now)
 	req.Header.Set("Webhook-Signature", "v1,"+base64.StdEncoding.EncodeToString(mac.Sum(nil)))
-	transport := &http.Transport{DisableKeepAlives: true, DialContext: socket.DialHTTP}
-	res, err := transport.RoundTrip(req)
+	res, err := w.credentials.Transport().RoundTrip(req)
 	if err != nil {
 		return 0, err
 	}

@@ -19,6 +19,7 @@ import (
 	"writ/internal/tools/adminclient"
 	v1 "writ/proto/writ/combined/v1"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/test/helpers/secured"
 )
 
 // inspect runs a subcommand that changes nothing, and compares what it says with what has happened.
@@ -397,7 +398,7 @@ func (a *application) checkSinkLanes() error {
 		return m.is != callMessage || m.key != m.cause || !s.confirmed() || a.kindOf(s.ref).endingOf(w.seed, m.cause) == failsAtFirst
 	})
 	a.mu.Unlock()
-	cluster := adminclient.NewCluster(adminclient.Config{Addresses: w.addresses(grpcPort), Token: operatorToken})
+	cluster := adminclient.NewCluster(w.credentials.Admin(secured.View, w.addresses(grpcPort)...))
 	defer cluster.Close()
 	admin := cluster.Admin()
 	for _, s := range answers {

@@ -19,6 +19,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 	"writ/test/check"
+	"writ/test/helpers/secured"
 )
 
 const (
@@ -397,7 +398,7 @@ func (s *sagas) check(w *world) (err error) {
 // checkDirectCalls requires that a tour has a lane to the airline only if a call has been delivered through it.
 func (s *sagas) checkDirectCalls() error {
 	w := s.w
-	cluster := adminclient.NewCluster(adminclient.Config{Addresses: w.addresses(grpcPort), Token: operatorToken})
+	cluster := adminclient.NewCluster(w.credentials.Admin(secured.View, w.addresses(grpcPort)...))
 	defer cluster.Close()
 	counts, err := adminclient.CountCalls(w.ctx, cluster.Admin())
 	if err != nil || w.was(unrelatedCuts, time.Time{}, time.Now()) {

@@ -206,10 +206,8 @@ func (a *application) setUpWorkers() {
 // startWorker runs a worker until stop is called, which lets it finish its tasks.
 func (a *application) startWorker(v *version) (stop func()) {
 	w, app := a.w, a.workerApp(v.release)
-	cfg := worker.Config{Token: operatorToken, Name: w.newCause("worker"), Logger: slog.New(slog.DiscardHandler)}
-	for _, address := range w.addresses(httpPort) {
-		cfg.URLs = append(cfg.URLs, "http://"+address)
-	}
+	cfg := w.credentials.Worker(w.addresses(httpPort)...)
+	cfg.Name, cfg.Logger = w.newCause("worker"), slog.New(slog.DiscardHandler)
 	ctx, stop := context.WithCancel(w.ctx)
 	go func() {
 		if err := worker.Run(ctx, cfg, app); err != nil {

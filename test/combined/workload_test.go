@@ -22,6 +22,7 @@ import (
 	v1 "writ/proto/writ/combined/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/check"
+	"writ/test/helpers/secured"
 )
 
 const (
@@ -66,7 +67,7 @@ func newApplication(w *world) *application {
 	return a
 }
 
-func tenants() []string { return []string{"default", "acme"} }
+func tenants() []string { return []string{secured.Tenant, scheduleTenant} }
 
 func idOf(number int) string { return fmt.Sprintf("e%02d", number) }
 
@@ -184,7 +185,7 @@ func (a *application) send(q *request, timeout time.Duration) {
 
 // sendNew sends a new command. It may give up early, or not send it at all, as if it was lost on its way.
 func (a *application) sendNew(u *user) {
-	q := a.anyCommand(u.Rand, a.anyEntity(u.Rand, pick(u.Rand, "default", "default", "acme")))
+	q := a.anyCommand(u.Rand, a.anyEntity(u.Rand, tenants()[pick(u.Rand, 0, 0, 1)]))
 	switch n := u.IntN(30); {
 	case n == 0:
 		a.submitByCommandLine(q)
@@ -436,7 +437,7 @@ func (a *application) unfinished(w *world, lanes []*nodev1.LaneInfo) error {
 		}
 	}
 	for _, k := range a.all {
-		h := a.entities[entity.Ref{Tenant: tenants()[0], Kind: k.name, ID: idOf(0)}]
+		h := a.entities[entity.Ref{Tenant: scheduleTenant, Kind: k.name, ID: idOf(0)}]
 		if k.repeats && !slices.ContainsFunc(h.runs, func(s *handlerRun) bool {
 			return isOccurrence(s.message) && a.possible(s) && time.Since(s.at) < 2*tickInterval
 		}) {

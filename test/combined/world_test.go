@@ -20,6 +20,7 @@ import (
 	formats "writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -42,6 +43,7 @@ type world struct {
 	verbose     bool
 	network     *virtual.Network
 	limits      node.Limits
+	credentials *secured.Credentials
 	tree        sharding.Tree // the number of shards with which the cluster has begun
 	history     hash.Hash64   // of the time and link of each network write
 	client      *client.Client
