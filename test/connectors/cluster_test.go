@@ -13,6 +13,7 @@ import (
 
 	"writ/actors/client"
 	"writ/test/chaos"
+	"writ/test/helpers/secured"
 )
 
 // cluster is three processes of the program.
@@ -23,18 +24,24 @@ type cluster struct {
 	client  *client.Client
 	addrs   string
 	secrets string // the directory
+
+	credentials *secured.Credentials
 }
 
 func newCluster(tb testing.TB, tag string) *cluster {
 	tb.Helper()
 	binary, err := chaos.Build("cmd/node", tag)
 	must(tb, err)
-	c := &cluster{tb: tb, cli: chaos.CLI{Binary: binary}, secrets: tb.TempDir()}
-	c.Process = chaos.Prepare(tb, chaos.ProcessConfig{Binary: binary, Dir: tb.TempDir(), Args: []string{"--secrets", c.secrets}})
+	credentials, dir := secured.New(tb, secured.Options{}), tb.TempDir()
+	credentials.CheckLogs(tb, dir)
+	c := &cluster{tb: tb, cli: chaos.CLI{Binary: binary, Credentials: credentials}, secrets: tb.TempDir(), credentials: credentials}
+	c.Process = chaos.Prepare(tb, chaos.ProcessConfig{Binary: binary, Dir: dir, Args: []string{"--secrets", c.secrets}, Credentials: credentials})
 	must(tb, chaos.Up(within(tb), c, c.Nodes()...))
 	addrs := chaos.Endpoints(c, c.Nodes()...)
 	c.addrs = strings.Join(addrs, ",")
-	c.client, err = client.New(client.Config{Addresses: addrs, CallTimeout: timeout})
+	config := credentials.Client(addrs...)
+	config.CallTimeout = timeout
+	c.client, err = client.New(config)
 	must(tb, err)
 	tb.Cleanup(func() { _ = c.client.Close() })
 	return c
@@ -71,7 +78,8 @@ func (c *cluster) subscribe(sinks map[string]receiver) {
 		definitions = append(definitions, fmt.Sprintf(`%q: {%q: %s, "subscribe": {"account": ["writ.account.v1.Posted"]}}`, name, r.connector, r.at(r.settings)))
 	}
 	file := filepath.Join(c.tb.TempDir(), "sinks.json")
-	must(c.tb, os.WriteFile(file, []byte("{"+strings.Join(definitions, ",")+"}"), 0o600))
+	text := c.credentials.Sinks(c.tb, "{"+strings.Join(definitions, ",")+"}")
+	must(c.tb, os.WriteFile(file, []byte(text), 0o600))
 	c.writ("sinks", "set", "-f", file, "--yes")
 	for name := range sinks {
 		c.writ("sinks", "check", name)

@@ -23,6 +23,7 @@ import (
 	"writ/sharding"
 	"writ/test/chaos"
 	"writ/test/faults"
+	"writ/test/helpers/secured"
 )
 
 const (
@@ -38,6 +39,8 @@ type town struct {
 	nodes *chaos.Process
 	links *chaos.Links
 	cli   chaos.CLI
+
+	credentials *secured.Credentials
 }
 
 func newTown(t *testing.T, args ...string) *town {
@@ -52,8 +55,10 @@ func newTownOf(t *testing.T, names []string, args ...string) *town {
 	if err != nil {
 		t.Fatal(err)
 	}
-	nodes := chaos.Prepare(t, chaos.ProcessConfig{Binary: binary, Dir: t.TempDir(), Nodes: names, Cluster: "faults", Args: args})
-	w := &town{t: t, nodes: nodes, cli: chaos.CLI{Binary: binary}}
+	credentials, dir := secured.New(t, secured.Options{}), t.TempDir()
+	credentials.CheckLogs(t, dir)
+	nodes := chaos.Prepare(t, chaos.ProcessConfig{Binary: binary, Dir: dir, Nodes: names, Cluster: "faults", Args: args, Credentials: credentials})
+	w := &town{t: t, nodes: nodes, cli: chaos.CLI{Binary: binary, Credentials: credentials}, credentials: credentials}
 	w.up(nodes.Nodes()...)
 	if w.links, err = chaos.Dial(nodes); err != nil {
 		t.Fatal(err)
@@ -83,7 +88,7 @@ func (w *town) up(nodes ...string) {
 func (w *town) addrs() string { return strings.Join(chaos.Endpoints(w.nodes, w.nodes.Nodes()...), ",") }
 
 func shardOf(account string) uint32 {
-	return sharding.Locate(shards, entity.Ref{Tenant: "default", Kind: "account", ID: account})
+	return sharding.Locate(shards, entity.Ref{Tenant: secured.Tenant, Kind: "account", ID: account})
 }
 
 func (w *town) leader(account string) string {
@@ -101,9 +106,9 @@ func (w *town) leader(account string) string {
 // Background work reaches some points, so a node can die there before it has answered.
 func (w *town) arm(node string, point fault.Name, action fault.Action) {
 	w.t.Helper()
-	address, answered := "http://"+w.nodes.Addrs(node).HTTP+"/debug/fault", make(chan error, 1)
+	address, answered := w.credentials.URL(w.nodes.Addrs(node).HTTP+"/debug/fault"), make(chan error, 1)
 	go func() {
-		res, err := http.PostForm(address, url.Values{"point": {string(point)}, "action": {string(action)}})
+		res, err := w.credentials.HTTP(secured.Operate).PostForm(address, url.Values{"point": {string(point)}, "action": {string(action)}})
 		if err == nil {
 			_ = res.Body.Close()
 			if res.StatusCode != http.StatusOK {

@@ -16,6 +16,7 @@ import (
 	"writ/actors/entity"
 	"writ/sharding"
 	"writ/test/faults"
+	"writ/test/helpers/secured"
 )
 
 // processor counts requests, and charges once for each key.
@@ -73,13 +74,13 @@ func TestPointsAroundCalls(t *testing.T) {
 	define := func(setting string) {
 		file := filepath.Join(t.TempDir(), "sinks.json")
 		text := fmt.Sprintf(`{"pay": {"subscribe": {"account": ["*"]}, "http": {"url": %q, %s}}}`, server.URL, setting)
-		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		if err := os.WriteFile(file, []byte(w.credentials.Sinks(t, text)), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		w.await("sinks set --yes -f "+file, "pay is")
 	}
 	payer := "a" // its shard is that of its sink's entity
-	for shardOf(payer) != sharding.Locate(shards, entity.Ref{Tenant: "default", Kind: "pay", ID: payer}) {
+	for shardOf(payer) != sharding.Locate(shards, entity.Ref{Tenant: secured.Tenant, Kind: "pay", ID: payer}) {
 		payer += "a"
 	}
 	events := 0

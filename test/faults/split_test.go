@@ -58,7 +58,7 @@ func (w *town) split(shard uint32, point string, who chaos.Victims) {
 	t := w.t
 	ctx, cancel := w.within()
 	defer cancel()
-	cl, err := client.New(client.Config{Addresses: strings.Split(w.addrs(), ",")})
+	cl, err := client.New(w.credentials.Client(strings.Split(w.addrs(), ",")...))
 	if err != nil {
 		t.Fatal(err)
 	}
