@@ -20,11 +20,11 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/cmd/node/node"
-	"writ/cmd/node/nodetest"
 	"writ/internal/base/util/pause"
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/process"
 	"writ/internal/tools/process/processtest"
+	"writ/test/helpers/secured"
 )
 
 const stable = 20 // orders that the load never touches
@@ -75,13 +75,13 @@ func (w *world) awaitFresh() {
 func TestTablesEqualTheExportThroughAClustersLife(t *testing.T) {
 	configure := func(c *node.Config) { c.Web.API, c.Window, c.RetryHorizon = "on", 4*time.Second, 2*time.Second }
 	w := newWorld(t, 3, account.Kinds, configure)
-	tenants := []string{"default", "acme", "late", "gone"}
+	tenants := []string{secured.Tenant, "default", "late", "gone"}
 	stopWorker := w.deploy("1")
 	for n := range stable {
-		w.must(w.send("default", fmt.Sprint("order/stable", n, "/Order"), "first", `{"seller": "ann", `+order(n)[1:]))
+		w.must(w.send(secured.Tenant, fmt.Sprint("order/stable", n, "/Order"), "first", `{"seller": "ann", `+order(n)[1:]))
 	}
 	for _, path := range []string{"order/deleted", "draft/purged", "draft/reused", "draft/kept"} {
-		w.must(w.send("default", path+"/Order", "first", order(1)))
+		w.must(w.send(secured.Tenant, path+"/Order", "first", order(1)))
 	}
 	w.must(w.send("gone", "order/a/Order", "first", order(1)))
 
@@ -102,17 +102,17 @@ func TestTablesEqualTheExportThroughAClustersLife(t *testing.T) {
 
 	t.Log("entities and a tenant are deleted while the mirror is down")
 	for _, path := range []string{"order/deleted", "draft/purged", "draft/reused"} {
-		w.must(w.send("default", path+"/Remove", "second", "{}"))
+		w.must(w.send(secured.Tenant, path+"/Remove", "second", "{}"))
 	}
 	w.writ("tenants", "remove", "gone", "--yes")
 	wait.Until(t, "the purge", func() bool {
 		counted, err := client.Count(t.Context(), w.cluster.Client(), entity.Name[proto.Message]("draft"), client.ListOptions{Deleted: true})
 		return err == nil && counted.Entities == 1
 	})
-	w.must(w.send("default", "draft/reused/Order", "third", order(2)))
+	w.must(w.send(secured.Tenant, "draft/reused/Order", "third", order(2)))
 
 	t.Log("two mirrors run under load, and are killed")
-	more, stopLoad := w.load("default", "acme")
+	more, stopLoad := w.load(secured.Tenant, "default")
 	free, err := processtest.Ports(t).TakeAddrs(1)
 	w.must(err)
 	web := free[0]
@@ -154,15 +154,15 @@ func TestTablesEqualTheExportThroughAClustersLife(t *testing.T) {
 	stopLoad()
 	w.await(strconv.Itoa(stable), "SELECT count(*) FROM mirror.order WHERE merchant = 'ann' AND channel = 'web' AND status = 'canceled'")
 	w.awaitFresh()
-	w.must(w.send("default", "order/stable0/Refuse", "second", "{}"))
+	w.must(w.send(secured.Tenant, "order/stable0/Refuse", "second", "{}"))
 	w.awaitExport("order", tenants...)
 	w.awaitExport("draft", tenants...)
 
 	t.Log("the cluster is restored")
 	backups, restored := t.TempDir(), t.TempDir()
 	w.writ("backup", "create", "--to", backups, "--share", "100")
-	w.must(w.send("default", "order/lost/Order", "first", order(4)))
-	w.must(w.send("default", "order/stable1/Order", "second", order(5)))
+	w.must(w.send(secured.Tenant, "order/lost/Order", "first", order(4)))
+	w.must(w.send(secured.Tenant, "order/stable1/Order", "second", order(5)))
 	w.must(w.send("late", "order/a/Remove", "second", "{}"))
 	w.awaitFresh()
 	stopSecond()
@@ -174,7 +174,7 @@ func TestTablesEqualTheExportThroughAClustersLife(t *testing.T) {
 		CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO seen SELECT count(*) FROM mirror.order; RETURN NULL; END';
 		CREATE CONSTRAINT TRIGGER note AFTER UPDATE ON mirror._cursors INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION note()`)
 	w.writ("backup", "restore", "--from", backups, "--id", "n1", "--dir", restored)
-	nodetest.Start(t, 1, account.Kinds, configure, func(c *node.Config) { c.Dir, c.GRPC = restored, w.at.GRPC })
+	w.credentials.Start(t, 1, account.Kinds, configure, func(c *node.Config) { c.Dir, c.GRPC = restored, w.at.GRPC })
 	w.awaitExport("order", tenants...)
 	w.expect("t", "SELECT min(rows) = max(rows) FROM seen") // one order has gone, and one has returned
 	w.expect("200.00|t|t", `SELECT sum, to_regclass('mirror.by_seller') IS NOT NULL, has_table_privilege('analyst', 'mirror.order', 'SELECT')

@@ -26,6 +26,7 @@ import (
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/process"
 	"writ/internal/tools/process/processtest"
+	"writ/test/helpers/secured"
 	"writ/test/servers"
 )
 
@@ -47,6 +48,8 @@ type world struct {
 	at      node.Addresses
 	// token is given to all subcommands, unless it is empty.
 	token string
+	// credentials is nil for a single node.
+	credentials *secured.Credentials
 }
 
 func newWorld(t *testing.T, size int, kinds func() []entity.Definer, changes ...func(*node.Config)) *world {
@@ -56,7 +59,10 @@ func newWorld(t *testing.T, size int, kinds func() []entity.Definer, changes ...
 	}
 	t.Parallel()
 	w := &world{T: t, db: servers.RestartablePostgres(t)}
-	w.cluster = nodetest.Start(t, size, kinds, changes...)
+	if size > 1 {
+		w.credentials = secured.New(t, secured.Options{Kinds: []string{"order", "draft"}, Tenants: []string{"default", "late", "gone"}})
+	}
+	w.cluster = w.credentials.Start(t, size, kinds, changes...).Cluster
 	w.at = w.cluster.Addresses("n1")
 	return w
 }
@@ -82,7 +88,7 @@ func (w *world) try(args ...string) (status int, out, errs string) {
 		end = at
 	}
 	var stdout, stderr bytes.Buffer
-	status = cli.Run(w.Context(), slices.Concat(args[:end], flags, args[end:]), &stdout, &stderr, account.Kinds()...)
+	status = cli.Run(w.Context(), w.credentials.Args(slices.Concat(args[:end], flags, args[end:])...), &stdout, &stderr, account.Kinds()...)
 	return status, stdout.String(), stderr.String()
 }
 
@@ -101,6 +107,7 @@ func (w *world) startMirror(flags ...string) (kill func()) {
 	file := filepath.Join(w.TempDir(), "url")
 	w.must(os.WriteFile(file, []byte(w.db.URL+"\n"), 0o600))
 	env := []string{childVariable + "=1", "WRIT_MIRROR_URL_FILE=" + file, "WRIT_ADDR=" + w.at.GRPC, "WRIT_TOKEN=" + w.token}
+	env = append(env, w.credentials.Env(secured.Mirror)...)
 	return processtest.Start(w.T, process.Command{Args: append([]string{os.Args[0], "mirror"}, flags...), Env: env}).Kill
 }
 
@@ -109,7 +116,8 @@ func (w *world) app(version string) []string {
 	if _, err := exec.LookPath("python3"); err != nil {
 		w.Skip("python3 is not installed")
 	}
-	return []string{"env", "PYTHONDONTWRITEBYTECODE=1", "PYTHONPATH=../../sdk/python", "WRIT_URL=http://" + w.at.HTTP, "python3", "testdata/app.py", version}
+	env := []string{"env", "PYTHONDONTWRITEBYTECODE=1", "PYTHONPATH=../../sdk/python", "WRIT_URL=" + w.credentials.URL(w.at.HTTP)}
+	return slices.Concat(env, w.credentials.Env(secured.Work), []string{"python3", "testdata/app.py", version})
 }
 
 // deploy starts a worker of a version, and makes that the deployed one.
@@ -123,13 +131,13 @@ func (w *world) deploy(version string) (kill func()) {
 // send sends a command over HTTP until it has an outcome. The path is KIND/ID/COMMAND.
 func (w *world) send(tenant, path, key, body string) error {
 	return wait.Poll(w.Context(), path, func(ctx context.Context) error {
-		req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+w.at.HTTP+"/v1/"+path, strings.NewReader(body))
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost, w.credentials.URL(w.at.HTTP+"/v1/"+path), strings.NewReader(body))
 		if err != nil {
 			return err
 		}
 		req.Header.Set("Idempotency-Key", key)
 		req.Header.Set("Writ-Tenant", tenant)
-		res, err := http.DefaultClient.Do(req)
+		res, err := w.credentials.HTTP(secured.Application).Do(req)
 		if err != nil {
 			return err
 		}

@@ -22,8 +22,9 @@ func deploy(t *testing.T, to adminclient.Config, line []byte) {
 	}
 	admin := adminclient.NewCluster(to)
 	defer admin.Close()
+	service := nodev1.NewAdminServiceClient(admin.Conn(adminclient.AnswersReflection))   // a pipeline may not ask for the status
 	if _, err := deploycheck.Retry(t.Context(), func() (*nodev1.DeployResponse, error) { // as "writ deploy" does
-		return admin.Admin().Deploy(t.Context(), &nodev1.DeployRequest{App: app.Name, Change: &nodev1.DeployRequest_Version{Version: version}})
+		return service.Deploy(t.Context(), &nodev1.DeployRequest{App: app.Name, Change: &nodev1.DeployRequest_Version{Version: version}})
 	}); err != nil {
 		t.Fatal(err)
 	}

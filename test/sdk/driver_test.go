@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"writ/test/helpers/secured"
 )
 
 // install builds both packages, and unpacks them beside a copy of testdata in a new directory.
@@ -45,6 +47,8 @@ type driver struct {
 	name    string // also a prefix for ids, so that the drivers can share a cluster
 	command []string
 	nodes   []string
+	// credentials are those of the nodes. A call that brings its own token does not use them.
+	credentials *secured.Credentials
 }
 
 func drivers(dir string) []driver {
@@ -94,6 +98,13 @@ type result struct {
 func (d driver) stream(c call) iter.Seq[result] {
 	if c.Nodes == nil {
 		c.Nodes = d.nodes
+	}
+	if c.Token == "" {
+		role := secured.Read
+		if c.Op == "submit" || c.Op == "cancel" {
+			role = secured.Application
+		}
+		c.Token, c.CA = d.credentials.Token(role), d.credentials.CA()
 	}
 	return func(yield func(result) bool) {
 		argument, _ := json.Marshal(c)

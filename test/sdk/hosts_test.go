@@ -14,13 +14,12 @@ import (
 
 	"writ/actors/entity"
 	"writ/cmd/node/node"
-	"writ/cmd/node/nodetest"
 	"writ/cmd/node/testruntime"
 	"writ/internal/base/util/wait"
-	"writ/internal/tools/adminclient"
 	"writ/internal/tools/process"
 	"writ/internal/tools/process/processtest"
 	"writ/test/conformance"
+	"writ/test/helpers/secured"
 	"writ/test/releases"
 )
 
@@ -43,27 +42,29 @@ func webServers(t *testing.T, dir string) {
 	if _, err := exec.LookPath("haproxy"); err != nil || exec.CommandContext(t.Context(), python, "-c", "import gunicorn, uvicorn").Run() != nil {
 		t.Skip("SKIP: needs haproxy, python3-gunicorn and python3-uvicorn")
 	}
-	cluster := nodetest.Start(t, 2, func() []entity.Definer { return nil }, func(c *node.Config) { c.Web.API = "on" })
+	credentials := secured.New(t, secured.Options{Kinds: conformance.Kinds()})
+	cluster := credentials.Start(t, 2, func() []entity.Definer { return nil }, func(c *node.Config) { c.Web.API = "on" })
 	old, current := t.TempDir(), t.TempDir()
 	processtest.Run(t, process.Command{Args: []string{"bash", "-euc", `
 		git -C ../.. archive "$1:sdk/python" writ | tar -x -C "$0"
 		git show "$1:test/sdk/testdata/conformance.py" | tee "$0/conformance.py" >"$2/conformance.py"
 		tee "$0/web.py" <testdata/web.py >"$2/web.py"
 		ln -s "$3/writ" "$2"`, old, releases.Last().Commit, current, dir}})
-	deploy(t, adminclient.Config{Addresses: []string{cluster.Addresses("n1").GRPC}}, conformance.Command(python, filepath.Join(old, "conformance.py")).Manifest(t))
+	deploy(t, credentials.Admin(secured.Deploy, cluster.Addresses("n1").GRPC), conformance.Command(python, filepath.Join(old, "conformance.py")).Manifest(t))
 	config := fmt.Sprintf("listen writ\n mode tcp\n timeout connect 5s\n timeout client 1m\n timeout server 1m\n bind fd@3\n server n1 %s\n server n2 %s\n",
 		cluster.Addresses("n1").HTTP, cluster.Addresses("n2").HTTP)
 	if err := os.WriteFile(filepath.Join(dir, "haproxy.cfg"), []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	balancer := startServer(t, dir, "", "haproxy", "-db", "-f", "haproxy.cfg")
-	startServer(t, old, balancer, python, "conformance.py")
-	oldClient := startServer(t, old, balancer, python, "-m", "uvicorn", "--fd", "3", "--lifespan", "off", "--log-level", "warning", "web:asgi")
+	balancer := startServer(t, dir, nil, "haproxy", "-db", "-f", "haproxy.cfg")
+	env := append(credentials.Env(secured.Work), "WRIT_URL="+credentials.URL(balancer), "CLIENT_TOKEN="+credentials.Token(secured.Application))
+	startServer(t, old, env, python, "conformance.py")
+	oldClient := "http://" + startServer(t, old, env, python, "-m", "uvicorn", "--fd", "3", "--lifespan", "off", "--log-level", "warning", "web:asgi")
 	for name, args := range map[string][]string{
 		"gunicorn": {"--preload", "--workers", "3", "--bind", "fd://3", "--config", "python:web", "web:wsgi"},
 		"uvicorn":  {"--fd", "3", "--lifespan", "on", "--log-level", "warning", "web:asgi"},
 	} {
-		url := startServer(t, current, balancer, append([]string{python, "-m", name}, args...)...)
+		url := "http://" + startServer(t, current, env, append([]string{python, "-m", name}, args...)...)
 		wait.For(t, func(ctx context.Context) (string, error) { return "", expectBody(ctx, url+"/ready", "True") })
 		var calls sync.WaitGroup
 		for caller := range 8 {
@@ -79,8 +80,8 @@ func webServers(t *testing.T, dir string) {
 	}
 }
 
-// startServer runs a program that gets a listening socket as descriptor 3, and returns its URL.
-func startServer(t *testing.T, dir, writURL string, args ...string) string {
+// startServer runs a program that gets a listening socket as descriptor 3, and returns its address.
+func startServer(t *testing.T, dir string, env []string, args ...string) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -92,8 +93,8 @@ func startServer(t *testing.T, dir, writURL string, args ...string) string {
 		t.Fatal(err)
 	}
 	defer func() { _ = socket.Close() }()
-	processtest.Start(t, process.Command{Args: args, Dir: dir, Env: []string{"WRIT_URL=" + writURL}, Files: []*os.File{socket}})
-	return "http://" + listener.Addr().String()
+	processtest.Start(t, process.Command{Args: args, Dir: dir, Env: env, Files: []*os.File{socket}})
+	return listener.Addr().String()
 }
 
 func expectBody(ctx context.Context, url, want string) error {

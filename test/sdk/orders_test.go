@@ -20,6 +20,7 @@ import (
 	"writ/internal/tools/process"
 	"writ/internal/tools/process/processtest"
 	"writ/test/chaos"
+	"writ/test/helpers/secured"
 )
 
 // shop is the order of examples/sagas on three nodes and a worker, each in a process of its own.
@@ -28,6 +29,7 @@ type shop struct {
 	program, dir, language string
 	binary, addrs          string
 	nodes                  *chaos.Process
+	credentials            *secured.Credentials
 	vendor                 *vendor
 	env                    []string
 	killWorker             func()
@@ -153,10 +155,10 @@ func (s *shop) post(path, body string) string {
 	ctx, cancel := context.WithTimeout(s.t.Context(), 3*time.Minute)
 	defer cancel()
 	for n := 0; ctx.Err() == nil; n++ {
-		url := "http://" + s.nodes.Addrs(s.nodes.Nodes()[n%3]).HTTP + "/v1/" + path
+		url := s.url(s.nodes.Nodes()[n%3]) + "/v1/" + path
 		req, _ := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader(body))
 		req.Header.Set("Idempotency-Key", "k")
-		if res, err := http.DefaultClient.Do(req); err == nil {
+		if res, err := s.credentials.HTTP(secured.Application).Do(req); err == nil {
 			var answer struct {
 				Executed, Reason string
 				Rejected         bool
@@ -231,17 +233,30 @@ func (s *shop) renameSteps() {
 }
 
 func (s *shop) start(charged func(order string) bool) {
-	s.binary = processtest.Binary(s.t)
-	s.nodes = chaos.Prepare(s.t, chaos.ProcessConfig{Binary: s.binary, Dir: s.t.TempDir(), Args: []string{"--shards", "4", "--http-api", "on"}})
-	s.startNodes(s.nodes.Nodes())
+	s.startCluster("4", "order", "stock", "payments", "carrier")
 	s.vendor = &vendor{charged: charged, keys: map[string]string{}, books: map[string][]string{}}
 	server := httptest.NewServer(s.vendor)
 	s.t.Cleanup(server.Close)
-	s.addrs = s.nodes.Addrs("n1").GRPC
-	s.env = []string{"WRIT_URL=http://" + s.nodes.Addrs("n1").HTTP, "VENDOR_URL=" + server.URL}
+	s.env = s.workerEnv(server.URL)
 	s.startWorker()
 	s.deploy()
-	s.writ(`{"payments": {}, "carrier": {}}`, "sinks", "set", "-f", "-")
+	s.writ(s.credentials.Sinks(s.t, `{"payments": {}, "carrier": {}}`), "sinks", "set", "-f", "-")
+}
+
+// startCluster starts three nodes. Pipelines and workers may use the given kinds and sinks.
+func (s *shop) startCluster(shards string, kinds ...string) {
+	s.binary, s.credentials = processtest.Binary(s.t), secured.New(s.t, secured.Options{Operator: true, Kinds: kinds})
+	config := chaos.ProcessConfig{Binary: s.binary, Dir: s.t.TempDir(), Args: []string{"--shards", shards, "--http-api", "on"}, Credentials: s.credentials}
+	s.credentials.CheckLogs(s.t, config.Dir)
+	s.nodes = chaos.Prepare(s.t, config)
+	s.startNodes(s.nodes.Nodes())
+	s.addrs = s.nodes.Addrs("n1").GRPC
+}
+
+func (s *shop) url(node string) string { return s.credentials.URL(s.nodes.Addrs(node).HTTP) }
+
+func (s *shop) workerEnv(vendor string) []string {
+	return append(s.credentials.Env(secured.Work), "WRIT_URL="+s.url("n1"), "VENDOR_URL="+vendor)
 }
 
 func (s *shop) startNodes(nodes []string) {
@@ -261,7 +276,8 @@ func (s *shop) startWorker() {
 func (s *shop) deploy() { s.writ("", "deploy", "--", s.program, s.script()) }
 
 func (s *shop) writ(input string, args ...string) string {
-	return processtest.Run(s.t, process.Command{Args: append([]string{s.binary}, args...), Env: []string{"WRIT_ADDR=" + s.addrs}, Input: strings.NewReader(input)})
+	env := append(s.credentials.CommandEnv(args), "WRIT_ADDR="+s.addrs)
+	return processtest.Run(s.t, process.Command{Args: append([]string{s.binary}, args...), Env: env, Input: strings.NewReader(input)})
 }
 
 func (s *shop) must(err error) {

@@ -23,11 +23,11 @@ import (
 	"writ/actors/account"
 	"writ/actors/entity"
 	"writ/cmd/node/node"
-	"writ/cmd/node/nodetest"
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/adminclient"
 	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/certs"
+	"writ/test/helpers/secured"
 )
 
 // kinds adds a waiter to the accounts. Its command Act defers the reply for the duration in what. Touch
@@ -62,10 +62,10 @@ func TestClients(t *testing.T) {
 		t.Skip("SKIP: slow, and needs Python and Node.js")
 	}
 	dir := install(t)
-	cluster := nodetest.Start(t, 3, kinds, func(c *node.Config) { c.Web.API = "on" })
+	cluster := secured.Start(t, 3, kinds, func(c *node.Config) { c.Web.API = "on" })
 	var nodes []string
 	for _, name := range []string{"n1", "n2", "n3"} {
-		nodes = append(nodes, "http://"+cluster.Addresses(name).HTTP)
+		nodes = append(nodes, cluster.Credentials.URL(cluster.Addresses(name).HTTP))
 	}
 	secure := startSecureNode(t)
 	each := func(name string, test func(driver)) {
@@ -73,7 +73,7 @@ func TestClients(t *testing.T) {
 			for _, d := range drivers(dir) {
 				t.Run(d.name, func(t *testing.T) {
 					t.Parallel()
-					d.T, d.nodes = t, nodes
+					d.T, d.nodes, d.credentials = t, nodes, cluster.Credentials
 					test(d)
 				})
 			}
@@ -90,6 +90,7 @@ func TestClients(t *testing.T) {
 		for program, script := range map[string]string{"python3": "values_test.py", "node": "values_test.mjs"} {
 			cmd := exec.CommandContext(t.Context(), program, filepath.Join(dir, script))
 			cmd.Env = append(os.Environ(), "WRIT_URL="+nodes[0])
+			cmd.Env = append(cmd.Env, cluster.Credentials.Env(secured.Application)...)
 			if output, err := cmd.CombinedOutput(); err != nil {
 				t.Errorf("%s: %v\n%s", script, err, output)
 			}
@@ -148,6 +149,7 @@ func keys(d driver) {
 func (d driver) proxy(serve func(n int, w http.ResponseWriter, r *http.Request, forward http.Handler)) []string {
 	target, _ := url.Parse(d.nodes[0])
 	forward := httputil.NewSingleHostReverseProxy(target)
+	forward.Transport = d.credentials.Transport()
 	forward.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, 0)
 	var mu sync.Mutex
 	requests := 0

@@ -22,7 +22,7 @@ import (
 	"writ/internal/tools/process"
 	"writ/internal/tools/process/processtest"
 	v1 "writ/proto/writ/testing/v1"
-	"writ/test/chaos"
+	"writ/test/helpers/secured"
 )
 
 // goStudio is the app of testdata/studio.py.
@@ -71,15 +71,13 @@ func get(ctx context.Context, url string) (string, error) {
 // startStudios starts three nodes, and the studio of each language.
 func (s *shop) startStudios(vendor string) {
 	t := s.t
-	s.binary = processtest.Binary(t)
-	s.nodes = chaos.Prepare(t, chaos.ProcessConfig{Binary: s.binary, Dir: t.TempDir(), Args: []string{"--shards", "3", "--http-api", "on"}})
-	s.startNodes(s.nodes.Nodes())
-	s.addrs = s.nodes.Addrs("n1").GRPC
-	url, app := "http://"+s.nodes.Addrs("n1").HTTP, goStudio(vendor)
+	s.startCluster("3", "go", "go-render", "go-pay", "python", "python-render", "python-pay", "typescript", "typescript-render", "typescript-pay")
+	config, app := s.credentials.Worker(s.nodes.Addrs("n1").HTTP), goStudio(vendor)
+	config.Logger = slog.New(slog.DiscardHandler)
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
 	running.Go(func() {
-		if err := worker.Run(t.Context(), worker.Config{URLs: []string{url}, Logger: slog.New(slog.DiscardHandler)}, app); err != nil {
+		if err := worker.Run(t.Context(), config, app); err != nil {
 			t.Error(err)
 		}
 	})
@@ -90,10 +88,11 @@ func (s *shop) startStudios(vendor string) {
 	s.writ("", "deploy", "--file", file)
 	for program, script := range map[string]string{filepath.Join(s.dir, "python"): "studio.py", "node": "studio.mjs"} {
 		script = filepath.Join(s.dir, script)
-		processtest.Start(t, process.Command{Args: []string{program, script}, Env: []string{"WRIT_URL=" + url, "VENDOR_URL=" + vendor, "no_proxy=*"}})
+		processtest.Start(t, process.Command{Args: []string{program, script}, Env: append(s.workerEnv(vendor), "no_proxy=*")})
 		s.writ("", "deploy", "--", program, script)
 	}
-	s.writ(`{"go-render": {}, "go-pay": {}, "python-render": {}, "python-pay": {}, "typescript-render": {}, "typescript-pay": {}}`, "sinks", "set", "-f", "-")
+	const sinks = `{"go-render": {}, "go-pay": {}, "python-render": {}, "python-pay": {}, "typescript-render": {}, "typescript-pay": {}}`
+	s.writ(s.credentials.Sinks(t, sinks), "sinks", "set", "-f", "-")
 }
 
 // operateBesideLongCalls restarts, kills, drains and splits a cluster while functions in all three languages run, and
@@ -156,7 +155,7 @@ func operateBesideLongCalls(t *testing.T, dir string) {
 	ordering.Wait()
 	for _, path := range begun {
 		wait.For(t, func(ctx context.Context) (string, error) {
-			state, err := get(ctx, "http://"+s.nodes.Addrs("n1").HTTP+"/v1/"+path)
+			state, err := process.Get(ctx, s.credentials.HTTP(secured.Read), s.url("n1")+"/v1/"+path)
 			if err == nil && !strings.Contains(state, `"done `+path+`"`) {
 				err = fmt.Errorf("%s is %s", path, state)
 			}

@@ -1,9 +1,9 @@
-// Tests the conversion of JavaScript values, and aborting. It needs a node in WRIT_URL.
+// Tests the conversion of JavaScript values, and aborting. It needs a node in WRIT_URL, with WRIT_TOKEN and WRIT_CA.
 import assert from "assert/strict";
 import { Client, NotExecutedError, OutcomeUnknownError } from "writ";
 
 async function main() {
-  const client = new Client({ nodes: [process.env.WRIT_URL] });
+  const client = new Client({ nodes: [process.env.WRIT_URL], token: process.env.WRIT_TOKEN, tls: { ca: process.env.WRIT_CA } });
   const deposit = (amount_minor, options, id = "values") => client.submit("account", id, "Deposit", { amount_minor, currency: "EUR" }, options);
 
   await assert.rejects(deposit(2 ** 53 + 2), /bigint/);

@@ -12,6 +12,7 @@ from decimal import Decimal
 import writ
 
 NODES = [os.environ["WRIT_URL"]]
+ACCESS = {"token": os.environ["WRIT_TOKEN"], "tls": writ.TlsFiles(os.environ["WRIT_CA"])}
 
 
 @dataclass
@@ -57,7 +58,7 @@ class Values(unittest.TestCase):
                 writ.decode(Balance, {"amount_minor": value})
 
     def test_ambiguous_values_are_refused(self):
-        with writ.Client(NODES) as client:
+        with writ.Client(NODES, **ACCESS) as client:
             with self.assertRaisesRegex(ValueError, "time zone"):
                 client.submit("account", "refused", Deposit(1), issued_at=datetime.now())
             with self.assertRaisesRegex(TypeError, "Decimal"):
@@ -65,13 +66,13 @@ class Values(unittest.TestCase):
             self.assertEqual(client.read("account", "refused").version, 0)
 
     def test_threads_share_a_client(self):
-        with writ.Client(NODES) as client, ThreadPoolExecutor(8) as threads:
+        with writ.Client(NODES, **ACCESS) as client, ThreadPoolExecutor(8) as threads:
             list(threads.map(lambda i: client.submit("account", "..", Deposit(1), key=f"k{i % 20}"), range(60)))
             self.assertEqual(writ.decode(Balance, client.read("account", "..").value), Balance(20))
 
     def test_tasks_share_a_client(self):
         async def run():
-            async with writ.AsyncClient(NODES) as client:
+            async with writ.AsyncClient(NODES, **ACCESS) as client:
                 for _ in range(3):
                     await asyncio.gather(*(client.submit("account", "t", Deposit(1), key=f"k{i}") for i in range(20)))
                 return await client.read("account", "t")

@@ -6,7 +6,8 @@ import os
 import conformance as c
 import writ
 
-client, async_client = writ.Client(os.environ["WRIT_URL"]), writ.AsyncClient(os.environ["WRIT_URL"])
+access = {"token": os.environ["CLIENT_TOKEN"], "tls": writ.TlsFiles(os.environ["WRIT_CA"])}
+client, async_client = writ.Client(os.environ["WRIT_URL"], **access), writ.AsyncClient(os.environ["WRIT_URL"], **access)
 client.count("box")  # leaves a connection for the forks to inherit
 started = []
 
