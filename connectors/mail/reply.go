@@ -25,7 +25,7 @@ var (
 	tooManyText = regexp.MustCompile(`(?i)^#?[45]\.5\.3\b|too many (recipients|rcpt)|recipients? limit|maximum (number of )?recipients`)
 	storageText = regexp.MustCompile(`(?i)^#?4\.[23]\.|full|quota`)
 	// passingText matches a limit for a time or a session, which passes, unlike one for a mail.
-	passingText = regexp.MustCompile(`(?i)\b(second|minute|hour|day|daily|today|session|connection|rate)|gr[ae]ylist`)
+	passingText = regexp.MustCompile(`(?i)^#?4\.7\.|\b(second|minute|hour|day|daily|today|session|connection|rate)|gr[ae]ylist`)
 )
 
 // These reply codes of RFC 5321 concern a mail's addresses.
@@ -108,7 +108,8 @@ func isMalformed(reply *textproto.Error) bool {
 // isTooMany reports whether a server takes no further recipient for one mail.
 func isTooMany(reply *textproto.Error, accepted int) bool {
 	_, text := clues(reply)
-	if accepted == 0 || passingText.MatchString(text) {
+	temporary := reply.Code < 500 && reply.Code != tooManyRecipients && !strings.Contains(text, "4.5.3")
+	if accepted == 0 || temporary || passingText.MatchString(text) {
 		return false
 	}
 	return tooManyText.MatchString(text) || reply.Code == tooManyRecipients && accepted >= leastRecipientLimit && !storageText.MatchString(text)

@@ -61,6 +61,8 @@ func TestBadAddressesOfTheEventDecline(t *testing.T) {
 		{0, "501 5.1.7 Bad sender address syntax", "parked", "parked"},
 		{0, "553 sorry, relaying is denied", "parked", "parked"},
 		{0, "553 sorry, that domain isn't in my list of allowed rcpthosts (#5.7.1)", "parked", "parked"},
+		{1, "450 4.7.1 Error: too many recipients from 192.0.2.1", "retried", "retried"}, // Postfix's rate limit
+		{1, "452 4.7.0 Too many recipients, slow down", "retried", "retried"},
 		{0, "452 4.5.3 Too many recipients", "retried", "retried"},
 		{5, "452 4.5.3 Too many recipients received this hour", "retried", "retried"},
 		{100, "452 4.2.2 Mailbox full", "retried", "retried"},
