@@ -29,8 +29,8 @@ type outage struct {
 // extend records a failed request. Its error is reported as text, and asked is the provider's Retry-After.
 func (o *outage) extend(text string, asked time.Duration) {
 	now := time.Now()
-	if o.failures == 0 {
-		o.since = now
+	if o.failures == 0 || now.Sub(o.due) > longestPause { // without requests, nothing shows that the outage went on
+		o.failures, o.since = 0, now
 	}
 	o.failures++
 	own := max(pause.Nth(o.failures, firstPause, shortPause), min(now.Sub(o.since)/10, longestPause))

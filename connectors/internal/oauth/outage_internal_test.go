@@ -99,6 +99,15 @@ func TestPausesGrowAndEndSoonAfterAShortOutage(t *testing.T) {
 	}
 }
 
+func TestFailuresThatAreFarApartAreTwoOutages(t *testing.T) {
+	hourAgo := time.Now().Add(-time.Hour)
+	o := outage{failures: 1, since: hourAgo, due: hourAgo.Add(firstPause)}
+	o.extend("down", 0)
+	if pause := time.Until(o.due); pause > shortPause {
+		t.Errorf("the second failure pauses the sink for %v", pause)
+	}
+}
+
 func TestLoginStyles(t *testing.T) {
 	t.Parallel()
 	only := func(header bool) func(http.ResponseWriter, *http.Request) bool {
