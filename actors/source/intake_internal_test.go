@@ -110,6 +110,8 @@ func (b *bench) sources() *Sources {
 
 func (b *bench) Route(_ context.Context, req *nodev1.ForwardRequest) (_ *nodev1.ForwardResponse, err error) {
 	var m proto.Message = b.state
+	held, c := new(sourcev1.ListHeld), entity.NewContext(entity.Ref{}, entity.Ref{}, b.now)
+	c.SetTables(b)
 	switch ref, query := req.GetRead().GetEntity(), new(sourcev1.ListProblems); {
 	case req.GetSubmit() != nil:
 		if m, err = req.GetSubmit().GetCommand().UnmarshalNew(); err == nil {
@@ -118,9 +120,9 @@ func (b *bench) Route(_ context.Context, req *nodev1.ForwardRequest) (_ *nodev1.
 		return nil, err
 	case ref.GetKind() == problemsKind:
 		m = cmp.Or(b.pages[ref.GetId()], &sourcev1.Problems{})
+	case req.GetRead().GetQuery().UnmarshalTo(held) == nil:
+		m, _ = listHeld(c, b.state, held) // it never fails
 	case req.GetRead().GetQuery().UnmarshalTo(query) == nil:
-		c := entity.NewContext(entity.Ref{}, entity.Ref{}, b.now)
-		c.SetTables(b)
 		if m, err = listProblems(c, b.state, query); err != nil {
 			return nil, err
 		}
@@ -162,6 +164,33 @@ var shortRetention = &sourcev1.Retention{Problems: durationpb.New(time.Hour), Ke
 
 func keyed(key, fields string) *sourcev1.Command {
 	return &sourcev1.Command{Kind: "account", Id: "a", Key: digest(key), Fingerprint: digest(fields), Original: &sourcev1.Record{Body: []byte(fields)}}
+}
+
+// Version 0.11.0 lists a held webhook when its timer fires, but neither releases it nor gives the problem its record.
+func TestWebhookThatWasHeldThroughARollbackIsReleased(t *testing.T) {
+	t.Parallel()
+	b, identity := newBench(t), webhookIdentity("7")
+	webhook := &sourcev1.Problem{Record: webhookPrefix + "7", Identity: identity, OutcomeUnknown: new(false)}
+	b.must(listing(shortRetention, webhook))
+	webhook.Original = &sourcev1.Record{Body: []byte("{}")}
+	b.must(&sourcev1.Hold{Retention: shortRetention, Webhook: webhook})
+	b.now = b.now.Add(3 * holdTime)
+
+	s := b.sources()
+	s.cfg.Clock = func() time.Time { return b.now }
+	d, err := s.definition(s.cfg.Meta(), "in")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.attempt(t.Context(), d, identity)
+	held, listed := &sourcev1.Problems{}, &sourcev1.Problems{}
+	if err := s.read(t.Context(), d.intake, writv1.Consistency_STALE, &sourcev1.ListHeld{}, held); err != nil || len(held.GetProblems()) > 0 {
+		t.Errorf("still held: %v, %v", held, err)
+	}
+	err = s.read(t.Context(), d.intake, writv1.Consistency_STALE, &sourcev1.ListProblems{From: 1}, listed)
+	if p := listed.GetProblems(); err != nil || len(p) != 1 || !p[0].GetRetryable() || !OutcomeUnknown(p[0]) {
+		t.Errorf("want one problem that can be retried, with an unknown outcome: %v, %v", p, err)
+	}
 }
 
 func TestBatchIsTakenOnce(t *testing.T) {

@@ -153,7 +153,11 @@ func (s *Sources) attempt(ctx context.Context, d *definition, identity []byte) {
 	}
 	held := found.GetProblems()[0]
 	quiet := s.cfg.Clock().Sub(held.GetUpdatedAt().AsTime())
-	if quiet > holdTime { // its timer is late, and its key may have been forgotten
+	if quiet > 2*holdTime { // a node of 0.11.0 has fired its timer, without releasing it, and may have executed it since
+		held.OutcomeUnknown = new(true)
+		_ = s.submit(ctx, d.intake, "", listing(d.retention, held), nil)
+	}
+	if quiet > holdTime { // its key may have been forgotten
 		return
 	}
 	id, record := string(held.GetOriginal().GetWebhookId()), recordOf(held)
