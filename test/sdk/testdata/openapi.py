@@ -41,7 +41,11 @@ def compare(schema, values, send):
 
 
 for path, name, values in [
-    ("/v1/meter/{id}", "wait", ["99ms", "100ms", "0.05s", "0.1s", "1.5s", "30s", "30000ms", "30.5s", "31s", "5", "soon"]),
+    (
+        "/v1/meter/{id}",
+        "wait",
+        ["99ms", "100ms", "0.05s", "0.1s", "1.5s", "30s", "30000ms", "30.5s", "31s", "5", "soon"],
+    ),
     ("/v1/meter/{id}", "encoding", ["json", "protobuf", "xml"]),
     ("/v1/meter/{id}", "min_version", [0, -1]),
     ("/v1/meter", "encoding", ["json", "xml"]),
@@ -50,4 +54,8 @@ for path, name, values in [
     compare(parameter(path, name), values, lambda value: accepted(f"{path.replace('{id}', 'a')}?{name}={value}"))
 
 fee = document["components"]["schemas"]["store.v1.Delivery"]["properties"]["fee"]
-compare(fee, ["12.50", "-1", ".5", "1e3", "", ".", "abc", "1,5"], lambda value: accepted("/v1/delivery/a/Delivery", {"fee": value}))
+compare(
+    fee,
+    ["12.50", "-1", ".5", "1e3", "", ".", "abc", "1,5"],
+    lambda value: accepted("/v1/delivery/a/Delivery", {"fee": value}),
+)
