@@ -65,7 +65,7 @@ func TestStrictCoversTheTokensTenant(t *testing.T) {
 		c.as("jobs", send, "--strict", "--all-tenants").says(t, 0, "1 executed")
 	})
 	virtual.Run(t, "without tokens", func(t *testing.T) {
-		at := startThree(t)
+		at := towards("--addr", startCluster(t, 3, ownKinds).Addresses("n1").GRPC)
 		for _, line := range lines {
 			args := append(strings.Fields(line), "--strict")
 			at(t, args...).says(t, 0, `assumed tenant "default"`)

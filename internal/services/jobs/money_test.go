@@ -154,7 +154,7 @@ func TestPayments(t *testing.T) {
 			cli.Run(terminal, []string{"tenants", "remove", "default", "--yes", "--addr", p.Addresses("n1").GRPC}, io.Discard, onWrite(closeTerminal), p.define())
 			p.deploy(p.define)
 			p.expect(0, "jobs show _remove --follow", "remove tenant state done")
-			if left := strings.Fields(p.writ(0, "entities count --kind customer")); !slices.Equal(left, []string{"0"}) {
+			if left := strings.Fields(p.writ(0, "entities count --kind customer --tenant default")); !slices.Equal(left, []string{"0"}) {
 				p.t.Fatal(left, "entities are left")
 			}
 		},
