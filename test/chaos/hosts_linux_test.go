@@ -117,7 +117,7 @@ func startSite(t *testing.T, dice *rand.Rand) *site {
 	s.writ, err = buildNode()
 	must(t, err)
 	if s.shop = os.Getenv("CHAOS_SHOP"); s.shop == "" { // for example, one that was built with another release
-		s.shop, err = Build("test/chaos/shop", "")
+		s.shop, err = Build("test/helpers/hostshop", "")
 		must(t, err)
 	}
 	s.credentials.CheckLogs(t, s.dir)

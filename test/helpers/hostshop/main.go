@@ -1,8 +1,8 @@
-// Command shop is the app of the test on hosts. Each order makes its worker call https://vendor/ once.
+// Command hostshop is the app of the test on hosts. Each order makes its worker call https://vendor/ once.
 //
-//	shop                      runs the worker
-//	shop order BYTES ID...    places orders of a size, and fails unless each is executed exactly once
-//	shop load                 places an order each second, and prints each id with its result
+//	hostshop                      runs the worker
+//	hostshop order BYTES ID...    places orders of a size, and fails unless each is executed exactly once
+//	hostshop load                 places an order each second, and prints each id with its result
 package main
 
 import (
