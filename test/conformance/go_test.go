@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"writ/actors/worker"
-	"writ/test/helpers/secured"
 )
 
 func TestGoWorker(t *testing.T) {
@@ -21,11 +20,11 @@ func TestGoWorker(t *testing.T) {
 			}
 			return line
 		},
-		Start: func(t *testing.T, address string, credentials *secured.Credentials) func() {
+		Start: func(t *testing.T, url string) func() {
 			t.Helper()
 			ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
 			done := make(chan error, 1)
-			go func() { done <- worker.Run(ctx, credentials.Worker(address), App()) }()
+			go func() { done <- worker.Run(ctx, worker.Config{URLs: []string{url}}, App()) }()
 			return func() {
 				cancel()
 				if err := <-done; err != nil {

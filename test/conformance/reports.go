@@ -40,7 +40,7 @@ func reports(t *testing.T, w Worker) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	stop := sync.OnceFunc(w.Start(t, listener.Addr().String(), nil))
+	stop := sync.OnceFunc(w.Start(t, "http://"+listener.Addr().String()))
 	defer stop()
 	defer func() { _ = listener.Close() }()
 

@@ -19,6 +19,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/entitytest"
 	"writ/cmd/node/node"
+	"writ/cmd/node/nodetest"
 	"writ/internal/base/util/wait"
 	"writ/internal/kinds/apps"
 	"writ/internal/kinds/apps/manifest"
@@ -28,15 +29,14 @@ import (
 	"writ/internal/tools/process/processtest"
 	v1 "writ/proto/writ/conformance/v1"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/test/helpers/secured"
 )
 
 // Worker is an implementation of the application.
 type Worker struct {
 	// Manifest returns the line that the application prints for a deploy.
 	Manifest func(t *testing.T) []byte
-	// Start starts a worker that connects to the given HTTP address. stop asks it to leave, and waits until it has.
-	Start func(t *testing.T, address string, credentials *secured.Credentials) (stop func())
+	// Start starts a worker that connects to the given URL. stop asks it to leave, and waits until it has.
+	Start func(t *testing.T, url string) (stop func())
 }
 
 // Command returns the implementation that a command line runs.
@@ -46,10 +46,9 @@ func Command(name string, args ...string) Worker {
 			t.Helper()
 			return bytes.TrimSpace([]byte(processtest.Run(t, process.Command{Args: append([]string{name}, args...), Env: []string{manifest.PrintEnv + "=1"}})))
 		},
-		Start: func(t *testing.T, address string, credentials *secured.Credentials) func() {
+		Start: func(t *testing.T, url string) func() {
 			t.Helper()
-			env := append(credentials.Env(secured.Work), "WRIT_URL="+credentials.URL(address))
-			worker := processtest.Start(t, process.Command{Args: append([]string{name}, args...), Env: env})
+			worker := processtest.Start(t, process.Command{Args: append([]string{name}, args...), Env: []string{"WRIT_URL=" + url}})
 			return func() {
 				if state := worker.Stop(syscall.SIGTERM, 20*time.Second); !state.Success() {
 					t.Errorf("the worker did not leave in order: %v", state)
@@ -59,12 +58,9 @@ func Command(name string, args ...string) Worker {
 	}
 }
 
-// Kinds returns the kinds, sinks and sources that a token needs to deploy or run the application.
-func Kinds() []string { return []string{"box", "processor", "vendor", "hooks"} }
-
 // suite is a cluster with the application deployed.
 type suite struct {
-	cluster *secured.Cluster
+	cluster *nodetest.Cluster
 	client  *client.Client
 }
 
@@ -72,13 +68,12 @@ type suite struct {
 // told of only one.
 func Run(t *testing.T, w Worker) {
 	t.Helper()
-	credentials := secured.New(t, secured.Options{Kinds: Kinds()})
-	cluster := credentials.Start(t, 2, func() []entity.Definer { return nil }, func(c *node.Config) { c.Web.API = "on" })
+	cluster := nodetest.Start(t, 2, func() []entity.Definer { return nil }, func(c *node.Config) { c.Web.API = "on" })
 	s := suite{cluster, cluster.Client()}
-	deploy(t, credentials.Admin(secured.Deploy, cluster.Addresses("n1").GRPC), w.Manifest(t))
+	deploy(t, adminclient.Config{Addresses: []string{cluster.Addresses("n1").GRPC}}, w.Manifest(t))
 	s.defineProcessorAndHooks(t)
 	start := func() func() {
-		stop := sync.OnceFunc(w.Start(t, cluster.Addresses("n1").HTTP, credentials))
+		stop := sync.OnceFunc(w.Start(t, "http://"+cluster.Addresses("n1").HTTP))
 		t.Cleanup(stop)
 		return stop
 	}
@@ -125,10 +120,9 @@ func deploy(t *testing.T, to adminclient.Config, line []byte) {
 	}
 	admin := adminclient.NewCluster(to)
 	defer admin.Close()
-	service := nodev1.NewAdminServiceClient(admin.Conn(adminclient.AnswersReflection)) // a pipeline may not ask for the status
 	version := &nodev1.DeployRequest_Version{Version: stored}
 	if _, err := deploycheck.Retry(t.Context(), func() (*nodev1.DeployResponse, error) { // as "writ deploy" does
-		return service.Deploy(t.Context(), &nodev1.DeployRequest{App: app.Name, Change: version})
+		return admin.Admin().Deploy(t.Context(), &nodev1.DeployRequest{App: app.Name, Change: version})
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -316,8 +310,8 @@ func (s suite) functions(t *testing.T) {
 	for n := int64(101); n <= 104; n++ {
 		entitytest.Call(t, s.client, charge, "buyer", &v1.Charge{N: n})
 	}
-	s.await(t, "buyer", &v1.Box{Notes: []string{"charge-101 acme/box/buyer", "EXPIRED", "charge-103 acme/box/buyer", "charge-104 acme/box/buyer"}})
-	s.await(t, "slow", &v1.Box{Notes: []string{"charge-100 acme/box/slow"}})
+	s.await(t, "buyer", &v1.Box{Notes: []string{"charge-101 default/box/buyer", "EXPIRED", "charge-103 default/box/buyer", "charge-104 default/box/buyer"}})
+	s.await(t, "slow", &v1.Box{Notes: []string{"charge-100 default/box/slow"}})
 }
 
 // deadlines sends one request whose deadline has passed, and one that succeeds at its third attempt.
@@ -362,7 +356,7 @@ func (s suite) undoneSagas(t *testing.T) {
 	early := &v1.Collect{Boxes: []string{"north"}, Label: "a", WaitMs: hourMs, DeadlineMs: hourMs, Early: true}
 	entitytest.Equal(t, entitytest.Call(t, s.client, collect, "dropped", early), &v1.Box{Label: "early"})
 	entitytest.Call(t, s.client, decide, "dropped", &v1.Decide{Label: "a"})
-	s.await(t, "dropped", &v1.Box{Label: "vendor refunds fee-dropped acme/box/dropped", Notes: []string{"left 4", "undone SAGA_CANCELLED"}})
+	s.await(t, "dropped", &v1.Box{Label: "vendor refunds fee-dropped default/box/dropped", Notes: []string{"left 4", "undone SAGA_CANCELLED"}})
 	s.await(t, "north", &v1.Box{Total: 5, Label: "for box/dropped"})
 
 	entitytest.Rejected(t, s.client, collect, "overdue", &v1.Collect{WaitMs: hourMs, DeadlineMs: 50}, entity.SagaDeadline)
@@ -373,12 +367,12 @@ func (s suite) parents(t *testing.T) {
 	entitytest.Call(t, s.client, put, "priced", &v1.Put{Items: []*v1.Item{{Key: "tea", N: 4}}})
 	entitytest.Rejected(t, s.client, delegate, "parent", &v1.Delegate{Box: "child"}, entity.SagaDeadline)
 	s.await(t, "parent", &v1.Box{Label: "cancelled", Notes: []string{entity.WaitTimeout, "REQUEST_DECLINED stolen", "REQUEST_UNANSWERED ", "sum 4"}})
-	s.await(t, "child", &v1.Box{Label: "vendor refunds fee-child acme/box/child", Notes: []string{"undone SAGA_CANCELLED"}})
+	s.await(t, "child", &v1.Box{Label: "vendor refunds fee-child default/box/child", Notes: []string{"undone SAGA_CANCELLED"}})
 
 	entitytest.Call(t, s.client, delegate, "left", &v1.Delegate{})
-	admin := adminclient.NewCluster(s.cluster.Credentials.Admin(secured.Lanes, s.cluster.Addresses("n1").GRPC))
+	admin := adminclient.NewCluster(adminclient.Config{Addresses: []string{s.cluster.Addresses("n1").GRPC}})
 	defer admin.Close()
-	open, err := adminclient.Sagas(t.Context(), admin.Admin(), &nodev1.ListSagasRequest{Tenant: secured.Tenant, Kind: "box", Id: "left"})
+	open, err := adminclient.Sagas(t.Context(), admin.Admin(), &nodev1.ListSagasRequest{Tenant: "default", Kind: "box", Id: "left"})
 	if err != nil || len(open.GetSagas()) != 1 {
 		t.Fatalf("the open sagas are %v: %v", open, err)
 	}

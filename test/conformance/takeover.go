@@ -27,7 +27,7 @@ func takeovers(t *testing.T, w Worker) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer w.Start(t, listener.Addr().String(), nil)()
+	defer w.Start(t, "http://"+listener.Addr().String())()
 	defer func() { _ = listener.Close() }()
 
 	lost := acceptWorker(t, listener)

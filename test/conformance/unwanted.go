@@ -96,7 +96,7 @@ func unwantedCalls(t *testing.T, w Worker) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer w.Start(t, listener.Addr().String(), nil)()
+	defer w.Start(t, "http://"+listener.Addr().String())()
 	defer func() { _ = listener.Close() }()
 	stops, awaitsStop := &v1.Charge{N: 106}, &v1.Charge{N: 100}
 

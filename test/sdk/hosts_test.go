@@ -42,7 +42,7 @@ func webServers(t *testing.T, dir string) {
 	if _, err := exec.LookPath("haproxy"); err != nil || exec.CommandContext(t.Context(), python, "-c", "import gunicorn, uvicorn").Run() != nil {
 		t.Skip("SKIP: needs haproxy, python3-gunicorn and python3-uvicorn")
 	}
-	credentials := secured.New(t, secured.Options{Kinds: conformance.Kinds()})
+	credentials := secured.New(t, secured.Options{Kinds: []string{"box", "processor", "vendor", "hooks"}})
 	cluster := credentials.Start(t, 2, func() []entity.Definer { return nil }, func(c *node.Config) { c.Web.API = "on" })
 	old, current := t.TempDir(), t.TempDir()
 	processtest.Run(t, process.Command{Args: []string{"bash", "-euc", `
