@@ -104,7 +104,10 @@ func (d driver) stream(c call) iter.Seq[result] {
 		if c.Op == "submit" || c.Op == "cancel" {
 			role = secured.Application
 		}
-		c.Token, c.CA = d.credentials.Token(role), d.credentials.CA()
+		c.Token = d.credentials.Token(role)
+		if strings.HasPrefix(c.Nodes[0], "https:") { // the tests' proxies have no TLS
+			c.CA = d.credentials.CA()
+		}
 	}
 	return func(yield func(result) bool) {
 		argument, _ := json.Marshal(c)
