@@ -2,6 +2,7 @@ package sdk
 
 import (
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
@@ -28,7 +29,7 @@ func TestOpenAPI(t *testing.T) {
 		entity.Handle(k, func(_ *entity.Context, s *durationpb.Duration, _ *wrapperspb.UInt64Value) (*durationpb.Duration, error) {
 			return s, nil
 		})
-		return append(guides.Kinds(), k)
+		return append(guides.Kinds(), guides.Revenue(1, time.UTC), k)
 	}
 	c := nodetest.Start(t, 1, kinds, func(cfg *node.Config) { cfg.Web.API = "on" })
 	url := "http://" + c.Addresses("n1").HTTP

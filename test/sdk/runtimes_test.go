@@ -38,7 +38,7 @@ func TestRuntimes(t *testing.T) {
 	processtest.Run(t, process.Command{Args: []string{"bash", "-euc", `
 		cp packages/* ../../examples/sagas/python/{order,vendor}.py "$0"
 		ln -s "$1"/* "$0/node_modules"`, dir, packages}})
-	const python, javaScript = "pydantic models versions sagas", "schemas models versions"
+	const python, javaScript = "pydantic models versions partial sagas", "schemas models versions"
 	for _, r := range []struct{ program, extension, tests string }{
 		{"python-oldest/bin/python", ".py", python},
 		{"python-newest/bin/python", ".py", python},
