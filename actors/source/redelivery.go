@@ -53,7 +53,8 @@ func (s *Sources) receiveOnce(ctx context.Context, d *definition, id string, rec
 	cause := err
 	if err == nil {
 		var reply *sourcev1.ReportReply
-		if reply, cause = s.report(ctx, d, id, h); cause == nil {
+		reply, cause = s.report(ctx, d, id, h)
+		if cause == nil {
 			res, err := h.response(reply)
 			return res, "", err
 		}

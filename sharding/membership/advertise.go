@@ -67,7 +67,8 @@ func (m machine) choose(ctx context.Context, c Config) (choice, error) {
 	chosen := choice{reason: "--advertise names it"}
 	switch {
 	case unspecified(host):
-		if host, _ = m.private(); host == "" {
+		host, _ = m.private()
+		if host == "" {
 			return choice{}, fmt.Errorf("gossip listens on %s and this machine has no private address that others could use: set the address to advertise with --advertise", c.Bind)
 		}
 		chosen = choice{reason: "it is the machine's first private address", automatic: true}

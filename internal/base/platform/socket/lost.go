@@ -90,7 +90,8 @@ func (c *watchedConn) checkLater(stalled int) {
 	time.AfterFunc(LostAfter/checks, func() {
 		c.watched.Store(false)
 		d, _ := DeliveryOf(c.Conn)
-		if stalled++; !d.Stalled {
+		stalled++
+		if !d.Stalled {
 			stalled = 0
 		}
 		switch {
