@@ -3,7 +3,6 @@ package jobs_test
 import (
 	"context"
 	"io"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -154,7 +153,7 @@ func TestPayments(t *testing.T) {
 			cli.Run(terminal, []string{"tenants", "remove", "default", "--yes", "--addr", p.Addresses("n1").GRPC}, io.Discard, onWrite(closeTerminal), p.define())
 			p.deploy(p.define)
 			p.expect(0, "jobs show _remove --follow", "remove tenant state done")
-			if left := strings.Fields(p.writ(0, "entities count --kind customer --tenant default")); !slices.Equal(left, []string{"0"}) {
+			if left, _, _ := strings.Cut(p.writ(0, "entities count --kind customer"), "\n"); left != "0" { // a note on the tenant follows
 				p.t.Fatal(left, "entities are left")
 			}
 		},
