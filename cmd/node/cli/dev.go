@@ -336,7 +336,7 @@ func (c *devCommand) start(ctx context.Context, ready readyFile, kinds definers,
 		join = append(join, n.Gossip)
 		configs = append(configs, node.Config{
 			ID: n.ID, Dir: filepath.Join(c.Dir, n.ID), GRPC: n.GRPC, HTTP: n.HTTP, Gossip: n.Gossip, Raft: n.Raft, Web: c.web(webFlags{API: "on"}),
-			Cluster: c.Cluster, GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens, Shards: c.Shards, Window: c.Window, RetryHorizon: c.RetryFor,
+			Cluster: c.Cluster, GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens, Issuers: c.Issuers, Shards: c.Shards, Window: c.Window, RetryHorizon: c.RetryFor,
 			Caps: caps, Kinds: kinds, AcceptChanges: true, Secrets: c.Secrets, TraceEndpoint: c.TraceEndpoint, TraceRatio: float64(c.TraceRatio),
 			Logger: c.logger(logs, n.ID, level),
 		})

@@ -16,10 +16,10 @@ import (
 
 type securityCommand struct {
 	Init   securityInitCommand   `cmd:"" help:"Create the certificates, the gossip key and the tokens of a secure cluster, or add or renew a node's certificate."`
-	Status securityStatusCommand `cmd:"" help:"Compare the certificates, gossip keys and tokens of all nodes. Exits with 1 unless they agree."`
+	Status securityStatusCommand `cmd:"" help:"Compare the certificates, gossip keys, tokens and issuers of all nodes. Exits with 1 unless they agree."`
 	Log    securityLogCommand    `cmd:"" help:"Show the audit log of admin operations."`
 	Token  tokenCommand          `cmd:"" help:"Generate a random token, and its hash for the token table."`
-	Whoami whoamiCommand         `cmd:"" help:"Show the permissions of a token."`
+	Whoami whoamiCommand         `cmd:"" help:"Show the permissions of a token and the issuer's rule that it matches, or why it is refused."`
 }
 
 // askSecurity calls a method of the security service, given as "call", and returns the response of the first
@@ -71,6 +71,9 @@ func printKeys(w io.Writer, res *nodev1.KeysResponse) error {
 			return err
 		}
 	}
+	if err := printIssuers(table, res.GetNodes()); err != nil {
+		return err
+	}
 	fmt.Fprintln(table)
 	if len(res.GetProblems()) == 0 {
 		fmt.Fprintln(table, "all nodes agree")
@@ -82,6 +85,25 @@ func printKeys(w io.Writer, res *nodev1.KeysResponse) error {
 		fmt.Fprintln(table, "warning:", oneLine(warning))
 	}
 	return table.Flush()
+}
+
+// printIssuers lists each node's issuers, if any node has one.
+func printIssuers(table io.Writer, nodes []*nodev1.NodeKeys) error {
+	if slices.ContainsFunc(nodes, func(n *nodev1.NodeKeys) bool { return len(n.GetIssuers()) > 0 }) {
+		fmt.Fprintln(table, "\nNODE\tTOKEN ISSUER\tURL\tAUDIENCE\tRULES\tKEYS\tFETCHED")
+	}
+	for _, n := range nodes {
+		for _, issuer := range n.GetIssuers() {
+			fetched := "never"
+			if issuer.GetFetched() != 0 {
+				fetched = time.Unix(issuer.GetFetched(), 0).UTC().Format(time.RFC3339)
+			}
+			if err := row(table, n.GetNode(), issuer.GetName(), issuer.GetUrl(), issuer.GetAudience(), issuer.GetRules(), len(issuer.GetKeyIds()), fetched); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 type securityLogCommand struct {
@@ -141,6 +163,9 @@ func (c *whoamiCommand) Run(ctx context.Context, std streams, cluster *adminclie
 	list := func(items []string, empty string) string { return oneLine(or(strings.Join(items, ", "), empty)) }
 	fmt.Fprintf(std.out, "name     %s\ntenant   %s\nmay      %s\nkinds    %s\ntenants  %s\n",
 		oneLine(id.GetName()), oneLine(id.GetTenant()), list(id.GetMay(), ""), list(id.GetKinds(), "all"), list(id.GetTenants(), "its own"))
+	if id.GetRule() != 0 {
+		fmt.Fprintf(std.out, "rule     %d\n", id.GetRule())
+	}
 	if id.GetExpires() != 0 {
 		fmt.Fprintf(std.out, "expires  %s\n", time.Unix(id.GetExpires(), 0).UTC().Format(time.RFC3339))
 	}

@@ -55,6 +55,7 @@ type clusterFlags struct {
 	GossipKey     string        `type:"word" env:"WRIT_GOSSIP_KEY" help:"Gossip encryption key: 16, 24 or 32 bytes in base64."`
 	GossipKeyFile string        `env:"WRIT_GOSSIP_KEY_FILE" type:"path" placeholder:"FILE" help:"File with one gossip key per line. The first encrypts, and all are accepted. Reloaded when it changes."`
 	Tokens        string        `env:"WRIT_TOKENS" type:"path" help:"JSON file of bearer tokens: {\"TOKEN\": \"TENANT\"} or, for operators, {\"TOKEN\": {\"tenant\": \"TENANT\", \"admin\": true}}. See docs/operate/security.md for other permissions. Reloaded when it changes. Without it, every caller is an operator of the tenant \"default\"."`
+	Issuers       string        `env:"WRIT_ISSUERS" type:"path" placeholder:"FILE" help:"JSON file of OpenID Connect issuers whose tokens are accepted, with the rules that give them a tenant and permissions. See docs/operate/security.md. Needs --tokens. Reloaded when it changes."`
 	Secrets       string        `env:"WRIT_SECRETS" type:"path" placeholder:"DIR" help:"Directory of secrets for sinks and sources. In a definition, \"secret:NAME\" refers to the content of the file NAME."`
 	Shards        uint32        `env:"WRIT_SHARDS" help:"Number of shards that a new cluster starts with. They can split later; see writ cluster split. Default: 8."`
 	Window        time.Duration `env:"WRIT_WINDOW" help:"Minimum time for which idempotency keys are remembered. Default for a new cluster: 24h. To change it later, use \"writ contract set\"."`
@@ -129,7 +130,7 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 	config := node.Config{
 		ID: c.ID, Dir: c.Dir, GRPC: c.GRPC, HTTP: c.HTTP, Gossip: c.Gossip, Raft: c.Raft, Advertise: c.Advertise,
 		InitialNodes: c.InitialNodes, JoinOnly: c.JoinOnly, Join: c.Join, Zone: c.Zone, Web: c.web(c.webFlags),
-		Cluster: c.Cluster, TLS: node.TLSConfig(c.certFlags), GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens, Shards: c.Shards, Window: c.Window, RetryHorizon: c.RetryFor,
+		Cluster: c.Cluster, TLS: node.TLSConfig(c.certFlags), GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens, Issuers: c.Issuers, Shards: c.Shards, Window: c.Window, RetryHorizon: c.RetryFor,
 		FreeMin: min(c.FreeMinMB, math.MaxUint64>>20) << 20, DeadNodeGrace: c.DeadGrace, LogRetention: c.LogRetention, Limits: limits,
 		KeepLeadingWhenSlow: c.KeepLeading,
 		Kinds:               c.hosted(kinds), Secrets: c.Secrets, TraceEndpoint: c.TraceEndpoint, TraceRatio: float64(c.TraceRatio),

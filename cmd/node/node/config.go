@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"path/filepath"
 	"regexp"
 	"time"
 
@@ -41,6 +42,8 @@ type Config struct {
 	Cluster   string
 	GossipKey string
 	Tokens    string
+	// Issuers is the path of a file of OpenID Connect issuers, whose tokens are accepted besides those in Tokens.
+	Issuers string
 	// GossipKeyFile is an alternative to GossipKey: the path of a file of gossip keys, which can be rotated.
 	// Like the token and TLS files, it is reloaded when it changes.
 	GossipKeyFile string
@@ -221,5 +224,8 @@ func (c Config) keys() keys.Config {
 	if shared, own := c.apiPlace(); shared || own != "" {
 		listeners = append(listeners, cmp.Or(own, c.HTTP))
 	}
-	return keys.Config{TLS: c.TLS, GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens, Listeners: listeners}
+	return keys.Config{
+		TLS: c.TLS, GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens, Listeners: listeners,
+		Issuers: c.Issuers, IssuerKeys: filepath.Join(c.Dir, "issuers"),
+	}
 }

@@ -35,6 +35,7 @@ func (n *Node) problems() []*writv1.Problem {
 	if remarks := n.keyWatch.Remarks(); len(remarks) > 0 {
 		list = append(list, problem.New(problem.KeysNeedAttention, nil, "%s", strings.Join(remarks, "; ")))
 	}
+	list = append(list, n.keys.Problems(n.cfg.ID)...)
 	for kind, g := range n.catalog.Projections() {
 		if stuck, incomplete := g.Tenants[writv1.Projection_STUCK], g.Tenants[writv1.Projection_INCOMPLETE]; stuck+incomplete > 0 {
 			list = append(list, problem.New(problem.ReadModelFailing, &writv1.Subject{Kind: kind},

@@ -163,8 +163,8 @@ func (n *Node) openKeys() (err error) {
 	return err
 }
 
-// ReloadTokens reloads the token table, the gossip keys and the certificates, which the node also does every
-// few seconds. If a file is invalid, its previous content stays in effect, and the node logs the reason.
+// ReloadTokens reloads the token table, the issuers, the gossip keys and the certificates, which the node also does
+// every few seconds. If a file is invalid, its previous content stays in effect, and the node logs the reason.
 func (n *Node) ReloadTokens() error { return n.keys.Reload() }
 
 // OperatorPings returns a dial option with keepalive pings, which end calls to a machine that has

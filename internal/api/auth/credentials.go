@@ -12,12 +12,14 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/metadata"
 
 	"writ/actors/entity"
+	"writ/internal/api/oidc"
 	"writ/internal/base/grpcerr"
 	"writ/internal/base/header"
 	"writ/internal/base/util/userjson"
@@ -29,8 +31,11 @@ type Credentials struct {
 	// call.
 	Clock func() time.Time
 
-	anybody Identity // the identity of all callers while no token table is loaded
-	table   atomic.Pointer[tokenTable]
+	anybody   Identity               // the identity of all callers while no token table is loaded
+	policy    atomic.Pointer[policy] // nil while no token table is loaded
+	changing  sync.Mutex             // held to replace the policy
+	verdicts  verdictCache
+	newTokens pacer
 	// otherTenantSeen is set once a caller has named a tenant other than the default while no token table is
 	// loaded. [Credentials.Shared] then assumes that there are several tenants.
 	otherTenantSeen atomic.Bool
@@ -47,13 +52,10 @@ const (
 type tokenTable struct {
 	// byHash is keyed by each token's SHA-256, so that the timing of a lookup reveals nothing about the
 	// tokens.
-	byHash   map[[sha256.Size]byte]Identity
-	hash     [sha256.Size]byte // covers the tokens and what they allow; nodes use it to compare their tables
-	replaced chan struct{}
-	limits   map[string]TenantLimits // by tenant; the entry allTenants is the default
-	// onlyTenant is the one tenant that all tokens act for, or "" if there are several.
-	onlyTenant string
-	short      []string // names of tokens that could be guessed
+	byHash map[[sha256.Size]byte]Identity
+	hash   [sha256.Size]byte // covers the tokens and what they allow; nodes use it to compare their tables
+	limits limitTable
+	short  []string // names of tokens that could be guessed
 }
 
 // OpenCredentials returns credentials that give every caller all permissions until a token table is loaded.
@@ -86,7 +88,7 @@ func (c *Credentials) Use(data []byte) error {
 	if _, err := dec.Token(); err != nil { // skip the opening brace
 		return err
 	}
-	table := &tokenTable{byHash: map[[sha256.Size]byte]Identity{}, limits: map[string]TenantLimits{}, replaced: make(chan struct{})}
+	table := &tokenTable{byHash: map[[sha256.Size]byte]Identity{}, limits: limitTable{}}
 	for dec.More() {
 		if err := table.add(dec); err != nil {
 			return fmt.Errorf("entry %d: %w", len(table.byHash)+1, err)
@@ -96,39 +98,27 @@ func (c *Credentials) Use(data []byte) error {
 		return errors.New("it holds no token")
 	}
 	table.summarize()
-	if old := c.table.Swap(table); old != nil {
-		close(old.replaced)
+	c.changing.Lock()
+	defer c.changing.Unlock()
+	var issuers issuerTable
+	if old := c.policy.Load(); old != nil {
+		issuers = old.issuers
 	}
+	c.publish(table, issuers)
 	return nil
 }
 
-// summarize computes the fields onlyTenant and hash from the table's entries. An optional setting, such as
-// the expiry, is included in the hash only if the table uses it. Nodes of older versions, which lack that
-// setting, then still compute the same hash for the same table.
+// summarize computes the hash from the table's entries. An optional setting, such as the expiry, is included
+// only if the table uses it. Nodes of older versions, which lack that setting, then still compute the same hash
+// for the same table.
 func (t *tokenTable) summarize() {
-	var lines []string
-	tenants := map[string]bool{}
+	lines := t.limits.lines()
 	for hash, id := range t.byHash {
-		permissions := id.Permissions
-		// Newer versions of Writ give an "admin" token more permissions. Hash only those that it has in
-		// version 0.3.0, so that nodes of all versions compute the same hash for the same token table.
-		if id.admin {
-			permissions = permissions[:slices.Index(permissions, ManageBackups)+1]
-		}
-		line := fmt.Sprintf("%x %q %q %q %q", hash, id.Tenant, permissions, id.Kinds, id.Tenants)
+		line := fmt.Sprintf("%x %s", hash, id.access())
 		if !id.expires.IsZero() {
 			line += " " + id.expires.UTC().Format(time.RFC3339Nano)
 		}
-		lines, t.onlyTenant, tenants[id.Tenant] = append(lines, line), id.Tenant, true
-		for _, tenant := range id.Tenants {
-			tenants[tenant] = true
-		}
-	}
-	if len(tenants) > 1 {
-		t.onlyTenant = ""
-	}
-	for tenant, limits := range t.limits {
-		lines = append(lines, fmt.Sprintf("%q %v", tenant, limits))
+		lines = append(lines, line)
 	}
 	slices.Sort(lines)
 	t.hash = sha256.Sum256([]byte(strings.Join(lines, "\n")))
@@ -180,27 +170,26 @@ func (t *tokenTable) add(dec *json.Decoder) error {
 	case id.Name == "":
 		id.Name = fmt.Sprintf("entry %d (%s)", len(t.byHash)+1, id.Tenant)
 	}
-	id.table = t
 	t.byHash[hash] = id
 	if len(token) < shortToken {
 		t.short = append(t.short, id.Name)
 	}
-	if limits == nil {
-		return nil
-	}
-	return t.setLimits(id, *limits)
+	return t.limits.set(id, limits)
 }
 
-// Warnings returns messages about tokens that are easy to guess or have expired.
+// Warnings returns messages about static tokens that are easy to guess, have expired, or disagree with the issuers.
 func (c *Credentials) Warnings() (warnings []string) {
-	table := c.table.Load()
-	if table == nil {
+	p := c.policy.Load()
+	if p == nil {
 		return nil
 	}
-	var expired []string
-	for _, id := range table.byHash {
+	var expired, ambiguous []string
+	for _, id := range p.tokens.byHash {
 		if c.expired(id) {
 			expired = append(expired, id.Name)
+		}
+		if slices.ContainsFunc(p.issuers.list, func(from *issuer) bool { return strings.HasPrefix(id.Name, from.name+":") }) {
+			ambiguous = append(ambiguous, id.Name)
 		}
 	}
 	warn := func(names []string, text string) {
@@ -208,15 +197,20 @@ func (c *Credentials) Warnings() (warnings []string) {
 			warnings = append(warnings, text+": "+grpcerr.Short(strings.Join(slices.Sorted(slices.Values(names)), ", "), 400))
 		}
 	}
-	warn(table.short, fmt.Sprintf(`tokens shorter than %d characters can be guessed; replace them with "writ security token"`, shortToken))
+	warn(p.tokens.short, fmt.Sprintf(`tokens shorter than %d characters can be guessed; replace them with "writ security token"`, shortToken))
 	warn(expired, "tokens have expired; remove them from the token table")
+	warn(ambiguous, "the audit log cannot tell these tokens from an issuer's; rename them in the token table")
+	// A token table is never refused because of the issuers, since it may revoke a token.
+	if err := p.tokens.limits.checkAgainst(p.issuers.limits); err != nil {
+		warnings = append(warnings, err.Error()+"; those of the token table apply, and the node will not start like this")
+	}
 	return warnings
 }
 
-// NextExpiry returns when the next valid token expires, or the zero time if none will.
+// NextExpiry returns when the next valid static token expires, or the zero time if none will.
 func (c *Credentials) NextExpiry() (next time.Time) {
-	if table := c.table.Load(); table != nil {
-		for _, id := range table.byHash {
+	if p := c.policy.Load(); p != nil {
+		for _, id := range p.tokens.byHash {
 			if !id.expires.IsZero() && !c.expired(id) && (next.IsZero() || id.expires.Before(next)) {
 				next = id.expires
 			}
@@ -237,20 +231,20 @@ func (c *Credentials) now() time.Time {
 }
 
 // Required reports whether callers need a token.
-func (c *Credentials) Required() bool { return c.table.Load() != nil }
+func (c *Credentials) Required() bool { return c.policy.Load() != nil }
 
 // Tokens returns the number of tokens and a hash of the table. Tables that grant the same access have the
 // same hash. Without a table, the hash is nil.
 func (c *Credentials) Tokens() (count int, hash []byte) {
-	if table := c.table.Load(); table != nil {
-		return len(table.byHash), table.hash[:]
+	if p := c.policy.Load(); p != nil {
+		return len(p.tokens.byHash), p.tokens.hash[:]
 	}
 	return 0, nil
 }
 
 // Authenticate returns the identity of a gRPC call's caller. If the call names a tenant, the identity acts
-// for that tenant. The error is an *[entity.Error]: UNAUTHENTICATED for a bad token, and DENIED or INVALID
-// for a bad tenant.
+// for that tenant. The error is an *[entity.Error]: one of [Credentials.Bearer], or DENIED or INVALID for a
+// bad tenant.
 func (c *Credentials) Authenticate(ctx context.Context) (Identity, error) {
 	id, err := c.Bearer(ctx)
 	named := metadata.ValueFromIncomingContext(ctx, header.Tenant)
@@ -265,9 +259,14 @@ func (c *Credentials) Authenticate(ctx context.Context) (Identity, error) {
 }
 
 // Bearer returns the identity of the token in a gRPC call, without regard to the tenant that the call names.
+// The error is UNAUTHENTICATED for a bad token. For an issuer's token, it can also be DENIED if no rule matches, or
+// NOT_EXECUTED while its key is not known yet.
+//
+// An issuer's token that is new to this node can make Bearer wait briefly, but not after ctx has ended. Asking again
+// is cheap, and reflects the token's expiry and the current rules and keys.
 func (c *Credentials) Bearer(ctx context.Context) (Identity, error) {
-	table := c.table.Load()
-	if table == nil {
+	p := c.policy.Load()
+	if p == nil {
 		return c.anybody, nil
 	}
 	values := metadata.ValueFromIncomingContext(ctx, "authorization")
@@ -283,7 +282,30 @@ func (c *Credentials) Bearer(ctx context.Context) (Identity, error) {
 		return Identity{}, entity.Errorf(entity.Unauthenticated,
 			"the authorization must read \"Bearer TOKEN\"; other schemes are not supported")
 	}
-	id, ok := table.byHash[sha256.Sum256([]byte(strings.TrimSpace(token)))]
+	return c.lookUp(ctx, p, strings.TrimSpace(token))
+}
+
+// Peek is like [Credentials.Bearer], but never waits.
+func (c *Credentials) Peek(ctx context.Context) (Identity, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	cancel()
+	return c.Bearer(ctx)
+}
+
+func (c *Credentials) lookUp(ctx context.Context, p *policy, token string) (Identity, error) {
+	signed := len(p.issuers.list) > 0 && oidc.HasTokenForm(token)
+	var earlier *verdict
+	if signed {
+		earlier = c.verdicts.get(token)
+	}
+	// A verdict under this policy implies that its token table lacks the token.
+	if earlier != nil && earlier.version == p.version {
+		return earlier.at(c.now())
+	}
+	id, ok := p.tokens.byHash[sha256.Sum256([]byte(token))]
+	if !ok && signed {
+		return c.identify(ctx, p, token, earlier)
+	}
 	if !ok {
 		return Identity{}, entity.Errorf(entity.Unauthenticated,
 			"the token is not recognized: check it, or have it added to the token table of every node")
@@ -291,19 +313,23 @@ func (c *Credentials) Bearer(ctx context.Context) (Identity, error) {
 	if c.expired(id) {
 		return Identity{}, entity.Errorf(entity.Unauthenticated, "the token %q expired at %s: ask an operator for a new one", id.Name, id.expires.UTC().Format(time.RFC3339))
 	}
+	id.version = p.version
 	return id, nil
 }
 
-// Current reports whether an identity is certainly still valid: it has not expired, and the token table has not been
-// replaced since the caller was authenticated.
-func (c *Credentials) Current(id Identity) bool { return id.table == c.table.Load() && !c.expired(id) }
+// Current reports whether an identity is certainly still valid: it has not expired, and neither the token table nor the
+// issuers or their keys have changed since the caller was authenticated.
+func (c *Credentials) Current(id Identity) bool {
+	p := c.policy.Load()
+	return p == nil || id.version == p.version && !c.expired(id)
+}
 
 // AwaitLoss blocks until the caller's token expires, is removed or loses the given permission. It then
 // returns the UNAUTHENTICATED or DENIED error that a new call would get. It returns nil if the context ends
 // first.
 func (c *Credentials) AwaitLoss(ctx context.Context, permission Permission) error {
 	for {
-		table := c.table.Load()
+		p := c.policy.Load()
 		id, err := c.Authenticate(ctx)
 		if err = cmp.Or(err, id.require(permission)); err != nil {
 			return err
@@ -316,7 +342,7 @@ func (c *Credentials) AwaitLoss(ctx context.Context, permission Permission) erro
 		case <-ctx.Done():
 			return nil
 		case <-expiry:
-		case <-table.replaced:
+		case <-p.replaced:
 		}
 	}
 }

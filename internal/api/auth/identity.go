@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"writ/actors/entity"
+	"writ/internal/api/oidc"
 	"writ/internal/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -27,7 +28,7 @@ const (
 
 // Identity is an authenticated caller. Its lists must not be modified.
 type Identity struct {
-	// Name identifies the token in the audit log.
+	// Name identifies the token in the audit log. For an issuer's token, it is ISSUER:SUBJECT.
 	Name string `json:"name"`
 	// Tenant is the tenant of the call: the token's own, or one that the caller has named.
 	Tenant string `json:"tenant"`
@@ -38,11 +39,12 @@ type Identity struct {
 	// Tenants lists the tenants that the token may act for besides its own.
 	Tenants []string `json:"tenants"`
 
-	own     string      // the token's tenant
-	named   bool        // the caller has named the tenant of the call
-	admin   bool        // the token's entry says "admin"
-	expires time.Time   // zero: never
-	table   *tokenTable // where the entry was found; nil without a token table
+	own     string    // the token's tenant
+	named   bool      // the caller has named the tenant of the call
+	admin   bool      // the token's entry says "admin"
+	expires time.Time // zero: never
+	version uint64    // of the policy that gave the identity; 0 without a token table
+	rule    int       // the position of the issuer's rule that matched, from 1; 0 for a static token
 }
 
 // Described returns the identity that a node has described to its caller. A tool uses it to learn beforehand
@@ -57,6 +59,18 @@ func Described(who *nodev1.WhoAmIResponse) Identity {
 
 // Expires returns when the token stops being valid, or the zero time if it never does.
 func (id Identity) Expires() time.Time { return id.expires }
+
+// StatedExpiry returns the expiry as the token's entry or its issuer states it. An issuer's token stays valid a little
+// longer, because clocks differ.
+func (id Identity) StatedExpiry() time.Time {
+	if id.rule > 0 {
+		return id.expires.Add(-oidc.Leeway)
+	}
+	return id.expires
+}
+
+// Rule returns which of its issuer's rules the token matches, counted from 1. It returns 0 for a static token.
+func (id Identity) Rule() int { return id.rule }
 
 // May reports whether the caller has a permission.
 func (id Identity) May(permission Permission) bool {

@@ -47,22 +47,46 @@ func parseLimits(fields map[string]json.RawMessage) (*TenantLimits, error) {
 	return limits, nil
 }
 
-// setLimits applies the limits from one token's entry to every tenant that the token acts for.
-func (t *tokenTable) setLimits(id Identity, limits TenantLimits) error {
+// limitTable holds limits by tenant. The entry allTenants is the default.
+type limitTable map[string]TenantLimits
+
+// set applies the limits of one entry, which may be nil, to every tenant that the entry acts for.
+func (t limitTable) set(id Identity, limits *TenantLimits) error {
+	if limits == nil {
+		return nil
+	}
 	for _, tenant := range append([]string{id.Tenant}, id.Tenants...) {
-		if earlier, set := t.limits[tenant]; set && earlier != limits {
+		if earlier, set := t[tenant]; set && earlier != *limits {
 			return fmt.Errorf(`an earlier entry gives the tenant %q other "limits": they apply to a tenant with all its tokens, so state them once`, tenant)
 		}
-		t.limits[tenant] = limits
+		t[tenant] = *limits
 	}
 	return nil
+}
+
+// checkAgainst returns an error if the issuers' rules give a tenant other limits than the token table.
+func (t limitTable) checkAgainst(rules limitTable) error {
+	for _, tenant := range slices.Sorted(maps.Keys(rules)) {
+		if own, set := t[tenant]; set && own != rules[tenant] {
+			return fmt.Errorf(`the token table and the issuers file give the tenant %q different "limits": state them once`, tenant)
+		}
+	}
+	return nil
+}
+
+// lines returns the limits as texts for a hash.
+func (t limitTable) lines() (lines []string) {
+	for tenant, limits := range t {
+		lines = append(lines, fmt.Sprintf("%q %v", tenant, limits))
+	}
+	return lines
 }
 
 // Shared reports whether a tenant shares the node with other tenants, and must therefore leave capacity for
 // them. Without a token table, the default tenant counts as the only tenant until another one makes a call.
 func (c *Credentials) Shared(tenant string) bool {
-	if table := c.table.Load(); table != nil {
-		return tenant != table.onlyTenant
+	if p := c.policy.Load(); p != nil {
+		return tenant != p.onlyTenant
 	}
 	if tenant != DefaultTenant && !c.otherTenantSeen.Load() {
 		c.otherTenantSeen.Store(true)
@@ -74,12 +98,12 @@ func (c *Credentials) Shared(tenant string) bool {
 // Unicode form. Such a name is probably a typo, and it selects a separate tenant with separate entities. The
 // token table is still accepted, because both tenants may already have data.
 func (c *Credentials) LookAlikes() (tenants []string) {
-	table := c.table.Load()
-	if table == nil {
+	p := c.policy.Load()
+	if p == nil {
 		return nil
 	}
 	seen := map[string]string{}
-	for _, id := range table.byHash {
+	for _, id := range p.grants {
 		plain := strings.Map(func(r rune) rune {
 			if unicode.IsLetter(r) || unicode.IsDigit(r) {
 				return unicode.ToLower(r)
@@ -95,25 +119,26 @@ func (c *Credentials) LookAlikes() (tenants []string) {
 	return slices.Compact(tenants)
 }
 
-// TenantLimits returns the limits that the token table sets for a tenant.
+// TenantLimits returns the limits that the token table or an issuer's rule sets for a tenant.
 func (c *Credentials) TenantLimits(tenant string) TenantLimits {
-	table := c.table.Load()
-	if table == nil {
+	p := c.policy.Load()
+	if p == nil {
 		return TenantLimits{}
 	}
-	if limits, own := table.limits[tenant]; own {
+	if limits, own := p.limits[tenant]; own {
 		return limits
 	}
-	return table.limits[allTenants]
+	return p.limits[allTenants]
 }
 
-// HasWriter reports whether a valid token that may write belongs to a tenant. Without a token table, anybody may.
+// HasWriter reports whether a valid token or an issuer's rule that may write belongs to a tenant. Without a token
+// table, anybody may.
 func (c *Credentials) HasWriter(tenant string) bool {
-	table := c.table.Load()
-	if table == nil {
+	p := c.policy.Load()
+	if p == nil {
 		return true
 	}
-	for _, id := range table.byHash {
+	for _, id := range p.grants {
 		if id.own == tenant && id.May(Write) && !c.expired(id) {
 			return true
 		}

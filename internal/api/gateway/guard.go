@@ -64,7 +64,7 @@ func (g guard) tap(ctx context.Context, info *tap.Info) (context.Context, error)
 		g.gate.Pace()
 	}
 	if conn := gate.ConnOf(ctx); conn.Anonymous() {
-		if who, err := g.caller(ctx, info.FullMethodName); err == nil {
+		if who, err := g.caller(ctx, info.FullMethodName, g.credentials.Peek); err == nil {
 			// Ignore an error here, because guard.hold tries again later and returns it.
 			_ = conn.Identify(who)
 		}
@@ -73,7 +73,7 @@ func (g guard) tap(ctx context.Context, info *tap.Info) (context.Context, error)
 }
 
 // caller authenticates a call, and returns the tenant or node whose connection limit applies to it.
-func (g guard) caller(ctx context.Context, method string) (gate.Owner, error) {
+func (g guard) caller(ctx context.Context, method string, identify func(context.Context) (auth.Identity, error)) (gate.Owner, error) {
 	permission, _ := auth.PermissionOf(method)
 	if permission == auth.Anybody {
 		return gate.Owner{}, nil
@@ -81,7 +81,7 @@ func (g guard) caller(ctx context.Context, method string) (gate.Owner, error) {
 	if permission == auth.Nodes {
 		return gate.Owner{Node: true}, g.node(ctx)
 	}
-	id, err := g.credentials.Bearer(ctx)
+	id, err := identify(ctx)
 	return gate.OwnerOf(g.credentials, id), err
 }
 
@@ -91,7 +91,7 @@ func (g guard) caller(ctx context.Context, method string) (gate.Owner, error) {
 func (g guard) hold(ctx context.Context, method string) (*gate.Conn, error) {
 	conn := gate.ConnOf(ctx)
 	if conn.Anonymous() {
-		who, refusal := g.caller(ctx, method)
+		who, refusal := g.caller(ctx, method, g.credentials.Bearer)
 		if refusal != nil {
 			return nil, nil //nolint:nilerr,nilnil // see above
 		}

@@ -29,6 +29,7 @@ func compare(nodes []*nodev1.NodeKeys) *nodev1.KeysResponse {
 		differ("the authority of their certificates", secure, keys.GetIssuer),
 		differ("their gossip keys", answered, func(n keys) string { return fmt.Sprint(n.GetGossipKeys()) }),
 		differ("their tokens", answered, func(n keys) string { return string(n.GetTokensHash()) }),
+		differ("their issuers", answered, func(n keys) string { return string(n.GetIssuersHash()) }),
 	)
 	if slices.ContainsFunc(answered, func(n keys) bool { return n.GetTls() == optional }) {
 		res.Unfinished = append(res.Unfinished, "plain connections are still accepted: once all nodes and clients use TLS, restart the nodes without --tls-optional")
@@ -38,7 +39,7 @@ func compare(nodes []*nodev1.NodeKeys) *nodev1.KeysResponse {
 	}
 	res.HalfChanged = len(res.GetProblems())+len(res.GetUnfinished()) > 0
 	for _, n := range nodes {
-		n.TokensHash = nil
+		n.TokensHash, n.IssuersHash = nil, nil
 		if n.GetExpires() != 0 && n.GetExpires() < time.Now().Unix() {
 			n.Problems = append(n.Problems, "its certificate has expired, and no new connection can be made: replace it")
 		}

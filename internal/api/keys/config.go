@@ -29,6 +29,8 @@ type Config struct {
 	// the keys in a file can change while the node runs.
 	GossipKey, GossipKeyFile string
 	Tokens                   string
+	// Issuers is the path of the issuers file. IssuerKeys is the directory that keeps their last good keys.
+	Issuers, IssuerKeys string
 	// Listeners are the node's TCP addresses for callers and other nodes, as configured.
 	Listeners []string
 }
@@ -60,6 +62,9 @@ func (c Config) Validate() error {
 	var errs []error
 	if t := c.TLS; t != (TLS{}) && (t.Cert == "" || t.Key == "" || t.CA == "") {
 		errs = append(errs, errors.New("TLS needs all of --tls-cert, --tls-key and --tls-ca"))
+	}
+	if c.Issuers != "" && c.Tokens == "" {
+		errs = append(errs, errors.New(`--issuers needs --tokens as well, so that an operator can get in while an issuer is down: create a token with "writ security token"`))
 	}
 	switch {
 	case c.GossipKey != "" && c.GossipKeyFile != "":

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"log/slog"
+	"path/filepath"
 	"slices"
 
 	"writ/internal/api/auth"
@@ -26,6 +27,8 @@ type Set struct {
 	mu    longlock.Mutex // Reload holds it while changed files settle
 	files []*files
 	ring  [][]byte
+	// These are the look-alike tenants and the warnings that were logged last.
+	alike, warnings []string
 }
 
 // These are the names by which logs and errors refer to each group of files.
@@ -33,6 +36,7 @@ const (
 	certificates = "certificates"
 	gossipKeys   = "gossip keys"
 	tokenTable   = "token table"
+	issuersFile  = "issuers file"
 )
 
 // Open loads the files that cfg names. When a later reload changes the gossip keys or the certificates, it
@@ -57,6 +61,9 @@ func Open(cfg Config, renewed func(ring [][]byte), log *slog.Logger) (*Set, erro
 	add(certificates, func(c [][]byte) error { return s.Network.Use(c[0], c[1], c[2]) }, cfg.TLS.Cert, cfg.TLS.Key, cfg.TLS.CA)
 	add(gossipKeys, s.useRing, cfg.GossipKeyFile)
 	add(tokenTable, s.useTokens, cfg.Tokens)
+	if s.Credentials.Required() { // otherwise the token table's error says it all
+		add(issuersFile, s.useIssuers, cfg.Issuers)
+	}
 	for _, warning := range cfg.exposure() {
 		log.Warn(warning)
 	}
@@ -86,13 +93,31 @@ func (s *Set) useTokens(contents [][]byte) error {
 	if err := s.Credentials.Use(contents[0]); err != nil {
 		return err
 	}
-	if alike := s.Credentials.LookAlikes(); len(alike) > 0 {
+	s.warnOfTokens()
+	return nil
+}
+
+func (s *Set) useIssuers(contents [][]byte) error {
+	options := auth.IssuerOptions{Dir: filepath.Dir(s.cfg.Issuers), KeyDir: s.cfg.IssuerKeys, Logger: s.log}
+	if err := s.Credentials.UseIssuers(contents[0], options); err != nil {
+		return err
+	}
+	s.warnOfTokens()
+	return nil
+}
+
+// warnOfTokens logs the warnings about the token table and the issuers that are new.
+func (s *Set) warnOfTokens() {
+	alike, warnings := s.Credentials.LookAlikes(), s.Credentials.Warnings()
+	if len(alike) > 0 && !slices.Equal(alike, s.alike) {
 		s.log.Warn("tenants in the token table look alike, but share no entity: spell them the same if they are one", slog.Any("tenants", alike))
 	}
-	for _, warning := range s.Credentials.Warnings() {
-		s.log.Warn(warning)
+	for _, warning := range warnings {
+		if !slices.Contains(s.warnings, warning) {
+			s.log.Warn(warning)
+		}
 	}
-	return nil
+	s.alike, s.warnings = alike, warnings
 }
 
 // Ring returns the gossip keys, the active one first. A nil key means unencrypted gossip.
@@ -116,7 +141,7 @@ func (s *Set) Reload() error {
 		if changed {
 			s.log.Info("read again", slog.String("what", f.what))
 		}
-		if changed && f.what != tokenTable {
+		if changed && (f.what == certificates || f.what == gossipKeys) {
 			s.renewed(s.ring)
 		}
 		if changed || (err == nil) != (f.problem == nil) {
@@ -137,6 +162,7 @@ func (s *Set) Describe() *nodev1.NodeKeys {
 	defer s.mu.Unlock()
 	tokens, hash := s.Credentials.Tokens()
 	own := &nodev1.NodeKeys{Tls: off, Tokens: uint32(tokens), TokensHash: hash, Warnings: append(s.cfg.exposure(), s.Credentials.Warnings()...)}
+	s.describeIssuers(own)
 	if s.Network != nil {
 		c := s.Network.Summary()
 		own.Certificate, own.Issuer, own.Authorities, own.Expires = c.Certificate, c.Issuer, slices.Clone(c.Authorities), c.Expires.Unix()

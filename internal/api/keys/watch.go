@@ -46,16 +46,17 @@ func NewWatch(set *Set, cluster Cluster, metrics prometheus.Registerer) *Watch {
 	}
 	gauge("writ_tls_expiry_timestamp_seconds", "When this node's certificate, or one that vouches for it, expires; 0 without TLS.",
 		func() int64 { return set.Describe().GetExpires() })
-	gauge("writ_token_expiry_timestamp_seconds", "When the next valid token expires; 0 if none will.",
+	gauge("writ_token_expiry_timestamp_seconds", "When the next valid static token expires; 0 if none will.",
 		func() int64 { return max(0, set.Credentials.NextExpiry().Unix()) })
 	gauge("writ_security_exposed", "1 if this node listens beyond loopback without tokens or without TLS.",
 		func() int64 { return min(1, int64(len(set.cfg.exposure()))) })
 	gauge("writ_tls_plain_connections", "Open connections without TLS, while it is optional.",
 		func() int64 { return int64(set.Describe().GetPlainConnections()) })
-	gauge("writ_security_files_refused", "How many of certificates, gossip keys and token table have files that this node cannot use.",
+	gauge("writ_security_files_refused", "How many of certificates, gossip keys, token table and issuers have files that this node cannot use.",
 		func() int64 { return int64(len(set.Describe().GetProblems())) })
-	gauge("writ_security_half_changed", "1 while nodes differ in TLS, authorities, gossip keys or tokens, or a change is unfinished.",
+	gauge("writ_security_half_changed", "1 while nodes differ in TLS, authorities, gossip keys, tokens or issuers, or a change is unfinished.",
 		func() int64 { return map[bool]int64{true: 1}[w.last.Load().GetHalfChanged()] })
+	metrics.MustRegister(newIssuerMetrics(set.Credentials))
 	return w
 }
 
@@ -78,6 +79,9 @@ func (w *Watch) Run(ctx context.Context) {
 			_ = w.set.Reload() // Reload logs its errors
 		}
 	})
+	if w.set.cfg.Issuers != "" {
+		looking.Go(func() { w.set.Credentials.RefreshKeys(ctx, w.set.cfg.IssuerKeys) })
+	}
 	for pause(ctx, compareInterval, w.set.changed) {
 		if w.set.Network != nil {
 			for _, conn := range w.set.Network.Distrusted() {

@@ -96,8 +96,9 @@ func (l Limits) Validate() error {
 }
 
 const (
-	// MaxHeaderBytes limits the headers of a request, which carry the key, the token and the trace context.
-	MaxHeaderBytes = 16 << 10
+	// MaxHeaderBytes limits the headers of a request, which carry the key, the trace context and a token of up to
+	// 16 KiB.
+	MaxHeaderBytes = 32 << 10
 	// StreamWindow is the fixed flow-control window of one stream, in bytes. gRPC's dynamic windows
 	// send a ping for almost every call on an otherwise idle connection, which costs two more messages
 	// and wake-ups on each side.

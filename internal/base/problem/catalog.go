@@ -19,6 +19,7 @@ const (
 	DiskCapReached    = "disk_cap_reached"
 	MemoryCapReached  = "memory_cap_reached"
 	KeysNeedAttention = "keys_need_attention"
+	IssuerKeysStale   = "issuer_keys_stale"
 	ShardNoLeader     = "shard_no_leader"
 	ShardDegraded     = "shard_degraded"
 	ReplicaBehind     = "replica_behind"
@@ -113,6 +114,7 @@ var catalog = map[string]class{ //nolint:gochecknoglobals // a constant table
 	DiskCapReached:    {critical, "disk", "writcapnear", public, "Node {node} has reached its disk cap"},
 	MemoryCapReached:  {critical, "memory", "writcapnear", public, "Node {node} has reached its memory cap"},
 	KeysNeedAttention: {warning, "security", "writhalfchanged", public, "Keys, tokens or certificates need attention"},
+	IssuerKeysStale:   {warning, "security", "writissuerkeysstale", public, "Node {node} cannot refresh the keys of an identity provider"},
 	ShardNoLeader:     {critical, "shards", "writshardwithoutleader", public, "{n shard} down"},
 	ShardDegraded:     {warning, "shards", "writdegradedforlong", public, "{n shard} degraded"},
 	ReplicaBehind:     {warning, "replication", "writreplicabehind", public, "{n replica} on {node} behind"},

@@ -21,9 +21,9 @@ type security struct {
 // WhoAmI implements SecurityService.
 func (s security) WhoAmI(ctx context.Context, _ *nodev1.WhoAmIRequest) (*nodev1.WhoAmIResponse, error) {
 	id, err := s.node.Keys.Credentials.Authenticate(ctx)
-	res := &nodev1.WhoAmIResponse{Name: id.Name, Tenant: id.Tenant, Kinds: id.Kinds, Tenants: id.Tenants, Open: s.node.Open}
+	res := &nodev1.WhoAmIResponse{Name: id.Name, Tenant: id.Tenant, Kinds: id.Kinds, Tenants: id.Tenants, Open: s.node.Open, Rule: uint32(id.Rule())}
 	if !id.Expires().IsZero() {
-		res.Expires = id.Expires().Unix()
+		res.Expires = id.StatedExpiry().Unix()
 	}
 	for _, permission := range id.Permissions {
 		res.May = append(res.May, string(permission))

@@ -22,6 +22,7 @@ import (
 	"writ/cmd/node/node"
 	"writ/internal/api/auth"
 	"writ/internal/api/keys"
+	"writ/internal/base/platform/durable"
 	"writ/test/helpers/certs"
 )
 
@@ -47,6 +48,8 @@ type Options struct {
 	Hosts []net.IP
 	// Tokens holds further entries of the token table.
 	Tokens map[string]Entry
+	// Issuers is the text of an issuers file, such as package issuer makes. Without it, the nodes have none.
+	Issuers string
 }
 
 // Credentials are the files of one cluster, and the means to call it.
@@ -55,6 +58,7 @@ type Credentials struct {
 
 	dir             string
 	operator        bool
+	issuers         string // the path of the issuers file, if there is one
 	authority, node certs.Pair
 }
 
@@ -72,6 +76,10 @@ func Write(dir string, options Options) (*Credentials, error) {
 	maps.Copy(entries, options.Tokens)
 	table, err := json.Marshal(entries)
 	write := func(name, content string) error { return os.WriteFile(c.path(name), []byte(content), 0o600) }
+	if options.Issuers != "" {
+		c.issuers = c.path("issuers.json")
+		err = errors.Join(err, c.SetIssuers(options.Issuers))
+	}
 	return c, errors.Join(err,
 		write("ca.crt", c.authority.Cert),
 		write("tls.crt", c.node.Cert),
@@ -107,6 +115,11 @@ func IfSeveral(tb testing.TB, nodes int) *Credentials {
 
 func (c *Credentials) path(name string) string { return filepath.Join(c.dir, name) }
 
+// SetIssuers replaces the issuers file, which the nodes reload within two seconds.
+func (c *Credentials) SetIssuers(text string) error {
+	return durable.WriteFile(c.issuers, []byte(text), 0o600)
+}
+
 // Tenant returns the tenant of the application's calls.
 func (c *Credentials) Tenant() string {
 	if c == nil {
@@ -138,6 +151,7 @@ func (c *Credentials) Configure(config *node.Config) {
 	}
 	config.TLS = node.TLSConfig{Cert: c.path("tls.crt"), Key: c.path("tls.key"), CA: c.CA()}
 	config.GossipKeyFile, config.Tokens = c.path("gossip.key"), c.path("tokens.json")
+	config.Issuers = cmp.Or(c.issuers, config.Issuers)
 	own := cmp.Or(config.Logger, slog.New(slog.DiscardHandler))
 	warnings := slog.NewTextHandler(&c.Refusals, &slog.HandlerOptions{Level: slog.LevelWarn})
 	config.Logger = slog.New(slog.NewMultiHandler(warnings.WithAttrs([]slog.Attr{slog.String("node", config.ID)}), own.Handler()))
@@ -148,8 +162,12 @@ func (c *Credentials) NodeEnv() []string {
 	if c == nil {
 		return nil
 	}
-	return []string{
+	env := []string{
 		"WRIT_TLS_CERT=" + c.path("tls.crt"), "WRIT_TLS_KEY=" + c.path("tls.key"), "WRIT_TLS_CA=" + c.CA(),
 		"WRIT_GOSSIP_KEY_FILE=" + c.path("gossip.key"), "WRIT_TOKENS=" + c.path("tokens.json"),
 	}
+	if c.issuers != "" {
+		env = append(env, "WRIT_ISSUERS="+c.issuers)
+	}
+	return env
 }

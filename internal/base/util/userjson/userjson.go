@@ -16,13 +16,18 @@ import (
 
 // Object returns the single JSON object in a file, as UTF-8 and without a byte order mark. Its errors name a
 // line, but never quote the file, which may hold secrets.
-func Object(file []byte) ([]byte, error) {
+func Object(file []byte) ([]byte, error) { return single(file, "object", '{', '}') }
+
+// List is like [Object], for a file that holds a JSON list.
+func List(file []byte) ([]byte, error) { return single(file, "list", '[', ']') }
+
+func single(file []byte, noun string, opening, closing byte) ([]byte, error) {
 	text, _, err := transform.Bytes(encoding.BOMOverride(transform.Nop), file)
 	if err != nil || !utf8.Valid(text) {
 		return nil, errors.New("it is no text in UTF-8: save it as UTF-8")
 	}
 	if len(bytes.TrimSpace(text)) == 0 {
-		return nil, errors.New("it is empty: it must be a JSON object, {…}")
+		return nil, fmt.Errorf("it is empty: it must be a JSON %s, %c…%c", noun, opening, closing)
 	}
 	tokens := json.NewDecoder(bytes.NewReader(text))
 	var whole json.RawMessage
@@ -34,10 +39,10 @@ func Object(file []byte) ([]byte, error) {
 		return nil, fmt.Errorf("%s, line %d", what, 1+bytes.Count(text[:at], []byte("\n")))
 	}
 	if rest := bytes.TrimSpace(text[tokens.InputOffset():]); len(rest) > 0 {
-		return nil, errors.New("something follows the JSON object: one object is all that it may hold")
+		return nil, fmt.Errorf("something follows the JSON %s: one %[1]s is all that it may hold", noun)
 	}
-	if whole[0] != '{' {
-		return nil, errors.New("it must be a JSON object: it begins with { and ends with }")
+	if whole[0] != opening {
+		return nil, fmt.Errorf("it must be a JSON %s: it begins with %c and ends with %c", noun, opening, closing)
 	}
 	return whole, nil
 }

@@ -73,7 +73,10 @@ type WhoAmIResponse struct {
 	// The node has no token table.
 	Open bool `protobuf:"varint,6,opt,name=open,proto3" json:"open,omitempty"`
 	// When the token expires, Unix seconds; 0: never.
-	Expires       int64 `protobuf:"varint,7,opt,name=expires,proto3" json:"expires,omitempty"`
+	Expires int64 `protobuf:"varint,7,opt,name=expires,proto3" json:"expires,omitempty"`
+	// For a token from an issuer, which of that issuer's rules it matches, counted from 1. The name is then
+	// ISSUER:SUBJECT.
+	Rule          uint32 `protobuf:"varint,8,opt,name=rule,proto3" json:"rule,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -153,6 +156,13 @@ func (x *WhoAmIResponse) GetOpen() bool {
 func (x *WhoAmIResponse) GetExpires() int64 {
 	if x != nil {
 		return x.Expires
+	}
+	return 0
+}
+
+func (x *WhoAmIResponse) GetRule() uint32 {
+	if x != nil {
+		return x.Rule
 	}
 	return 0
 }
@@ -726,8 +736,11 @@ type NodeKeys struct {
 	// Sent only between nodes, because it could be used to guess weak tokens.
 	TokensHash []byte `protobuf:"bytes,10,opt,name=tokens_hash,json=tokensHash,proto3" json:"tokens_hash,omitempty"`
 	// Why key files were refused.
-	Problems      []string `protobuf:"bytes,11,rep,name=problems,proto3" json:"problems,omitempty"`
-	Warnings      []string `protobuf:"bytes,12,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Problems []string      `protobuf:"bytes,11,rep,name=problems,proto3" json:"problems,omitempty"`
+	Warnings []string      `protobuf:"bytes,12,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Issuers  []*IssuerKeys `protobuf:"bytes,13,rep,name=issuers,proto3" json:"issuers,omitempty"`
+	// Covers the issuers and their rules. Sent only between nodes.
+	IssuersHash   []byte `protobuf:"bytes,14,opt,name=issuers_hash,json=issuersHash,proto3" json:"issuers_hash,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -846,12 +859,122 @@ func (x *NodeKeys) GetWarnings() []string {
 	return nil
 }
 
+func (x *NodeKeys) GetIssuers() []*IssuerKeys {
+	if x != nil {
+		return x.Issuers
+	}
+	return nil
+}
+
+func (x *NodeKeys) GetIssuersHash() []byte {
+	if x != nil {
+		return x.IssuersHash
+	}
+	return nil
+}
+
+// IssuerKeys describes an OpenID Connect issuer whose tokens a node accepts.
+type IssuerKeys struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Name     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Url      string                 `protobuf:"bytes,2,opt,name=url,proto3" json:"url,omitempty"`
+	Audience string                 `protobuf:"bytes,3,opt,name=audience,proto3" json:"audience,omitempty"`
+	Rules    uint32                 `protobuf:"varint,4,opt,name=rules,proto3" json:"rules,omitempty"`
+	// The ids of the keys that the node uses.
+	KeyIds []string `protobuf:"bytes,5,rep,name=key_ids,json=keyIds,proto3" json:"key_ids,omitempty"`
+	// When the node last fetched them, Unix seconds; 0: never.
+	Fetched int64 `protobuf:"varint,6,opt,name=fetched,proto3" json:"fetched,omitempty"`
+	// Why the last refresh failed; empty if it succeeded.
+	Error         string `protobuf:"bytes,7,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IssuerKeys) Reset() {
+	*x = IssuerKeys{}
+	mi := &file_writ_node_v1_security_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IssuerKeys) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IssuerKeys) ProtoMessage() {}
+
+func (x *IssuerKeys) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_security_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IssuerKeys.ProtoReflect.Descriptor instead.
+func (*IssuerKeys) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_security_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *IssuerKeys) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *IssuerKeys) GetUrl() string {
+	if x != nil {
+		return x.Url
+	}
+	return ""
+}
+
+func (x *IssuerKeys) GetAudience() string {
+	if x != nil {
+		return x.Audience
+	}
+	return ""
+}
+
+func (x *IssuerKeys) GetRules() uint32 {
+	if x != nil {
+		return x.Rules
+	}
+	return 0
+}
+
+func (x *IssuerKeys) GetKeyIds() []string {
+	if x != nil {
+		return x.KeyIds
+	}
+	return nil
+}
+
+func (x *IssuerKeys) GetFetched() int64 {
+	if x != nil {
+		return x.Fetched
+	}
+	return 0
+}
+
+func (x *IssuerKeys) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 var File_writ_node_v1_security_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_security_proto_rawDesc = "" +
 	"\n" +
 	"\x1bwrit/node/v1/security.proto\x12\fwrit.node.v1\"\x0f\n" +
-	"\rWhoAmIRequest\"\xac\x01\n" +
+	"\rWhoAmIRequest\"\xc0\x01\n" +
 	"\x0eWhoAmIResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x10\n" +
@@ -859,7 +982,8 @@ const file_writ_node_v1_security_proto_rawDesc = "" +
 	"\x05kinds\x18\x04 \x03(\tR\x05kinds\x12\x18\n" +
 	"\atenants\x18\x05 \x03(\tR\atenants\x12\x12\n" +
 	"\x04open\x18\x06 \x01(\bR\x04open\x12\x18\n" +
-	"\aexpires\x18\a \x01(\x03R\aexpires\"\xcf\x01\n" +
+	"\aexpires\x18\a \x01(\x03R\aexpires\x12\x12\n" +
+	"\x04rule\x18\b \x01(\rR\x04rule\"\xcf\x01\n" +
 	"\x05Order\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x03R\x05first\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\x03R\x04last\x12\x12\n" +
@@ -897,7 +1021,7 @@ const file_writ_node_v1_security_proto_rawDesc = "" +
 	"\bwarnings\x18\x05 \x03(\tR\bwarnings\"/\n" +
 	"\x0eOwnKeysRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\tR\tclusterId\"\xe5\x02\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\"\xbc\x03\n" +
 	"\bNodeKeys\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x10\n" +
 	"\x03tls\x18\x02 \x01(\tR\x03tls\x12 \n" +
@@ -913,7 +1037,18 @@ const file_writ_node_v1_security_proto_rawDesc = "" +
 	" \x01(\fR\n" +
 	"tokensHash\x12\x1a\n" +
 	"\bproblems\x18\v \x03(\tR\bproblems\x12\x1a\n" +
-	"\bwarnings\x18\f \x03(\tR\bwarnings2\xf8\x02\n" +
+	"\bwarnings\x18\f \x03(\tR\bwarnings\x122\n" +
+	"\aissuers\x18\r \x03(\v2\x18.writ.node.v1.IssuerKeysR\aissuers\x12!\n" +
+	"\fissuers_hash\x18\x0e \x01(\fR\vissuersHash\"\xad\x01\n" +
+	"\n" +
+	"IssuerKeys\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
+	"\x03url\x18\x02 \x01(\tR\x03url\x12\x1a\n" +
+	"\baudience\x18\x03 \x01(\tR\baudience\x12\x14\n" +
+	"\x05rules\x18\x04 \x01(\rR\x05rules\x12\x17\n" +
+	"\akey_ids\x18\x05 \x03(\tR\x06keyIds\x12\x18\n" +
+	"\afetched\x18\x06 \x01(\x03R\afetched\x12\x14\n" +
+	"\x05error\x18\a \x01(\tR\x05error2\xf8\x02\n" +
 	"\x0fSecurityService\x12C\n" +
 	"\x06WhoAmI\x12\x1b.writ.node.v1.WhoAmIRequest\x1a\x1c.writ.node.v1.WhoAmIResponse\x12O\n" +
 	"\n" +
@@ -935,7 +1070,7 @@ func file_writ_node_v1_security_proto_rawDescGZIP() []byte {
 	return file_writ_node_v1_security_proto_rawDescData
 }
 
-var file_writ_node_v1_security_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_writ_node_v1_security_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_writ_node_v1_security_proto_goTypes = []any{
 	(*WhoAmIRequest)(nil),      // 0: writ.node.v1.WhoAmIRequest
 	(*WhoAmIResponse)(nil),     // 1: writ.node.v1.WhoAmIResponse
@@ -949,27 +1084,29 @@ var file_writ_node_v1_security_proto_goTypes = []any{
 	(*KeysResponse)(nil),       // 9: writ.node.v1.KeysResponse
 	(*OwnKeysRequest)(nil),     // 10: writ.node.v1.OwnKeysRequest
 	(*NodeKeys)(nil),           // 11: writ.node.v1.NodeKeys
+	(*IssuerKeys)(nil),         // 12: writ.node.v1.IssuerKeys
 }
 var file_writ_node_v1_security_proto_depIdxs = []int32{
 	2,  // 0: writ.node.v1.AuditLog.orders:type_name -> writ.node.v1.Order
 	2,  // 1: writ.node.v1.ListOrdersResponse.orders:type_name -> writ.node.v1.Order
 	2,  // 2: writ.node.v1.NoteOrdersRequest.orders:type_name -> writ.node.v1.Order
 	11, // 3: writ.node.v1.KeysResponse.nodes:type_name -> writ.node.v1.NodeKeys
-	0,  // 4: writ.node.v1.SecurityService.WhoAmI:input_type -> writ.node.v1.WhoAmIRequest
-	4,  // 5: writ.node.v1.SecurityService.ListOrders:input_type -> writ.node.v1.ListOrdersRequest
-	8,  // 6: writ.node.v1.SecurityService.Keys:input_type -> writ.node.v1.KeysRequest
-	10, // 7: writ.node.v1.SecurityService.OwnKeys:input_type -> writ.node.v1.OwnKeysRequest
-	6,  // 8: writ.node.v1.SecurityService.NoteOrders:input_type -> writ.node.v1.NoteOrdersRequest
-	1,  // 9: writ.node.v1.SecurityService.WhoAmI:output_type -> writ.node.v1.WhoAmIResponse
-	5,  // 10: writ.node.v1.SecurityService.ListOrders:output_type -> writ.node.v1.ListOrdersResponse
-	9,  // 11: writ.node.v1.SecurityService.Keys:output_type -> writ.node.v1.KeysResponse
-	11, // 12: writ.node.v1.SecurityService.OwnKeys:output_type -> writ.node.v1.NodeKeys
-	7,  // 13: writ.node.v1.SecurityService.NoteOrders:output_type -> writ.node.v1.NoteOrdersResponse
-	9,  // [9:14] is the sub-list for method output_type
-	4,  // [4:9] is the sub-list for method input_type
-	4,  // [4:4] is the sub-list for extension type_name
-	4,  // [4:4] is the sub-list for extension extendee
-	0,  // [0:4] is the sub-list for field type_name
+	12, // 4: writ.node.v1.NodeKeys.issuers:type_name -> writ.node.v1.IssuerKeys
+	0,  // 5: writ.node.v1.SecurityService.WhoAmI:input_type -> writ.node.v1.WhoAmIRequest
+	4,  // 6: writ.node.v1.SecurityService.ListOrders:input_type -> writ.node.v1.ListOrdersRequest
+	8,  // 7: writ.node.v1.SecurityService.Keys:input_type -> writ.node.v1.KeysRequest
+	10, // 8: writ.node.v1.SecurityService.OwnKeys:input_type -> writ.node.v1.OwnKeysRequest
+	6,  // 9: writ.node.v1.SecurityService.NoteOrders:input_type -> writ.node.v1.NoteOrdersRequest
+	1,  // 10: writ.node.v1.SecurityService.WhoAmI:output_type -> writ.node.v1.WhoAmIResponse
+	5,  // 11: writ.node.v1.SecurityService.ListOrders:output_type -> writ.node.v1.ListOrdersResponse
+	9,  // 12: writ.node.v1.SecurityService.Keys:output_type -> writ.node.v1.KeysResponse
+	11, // 13: writ.node.v1.SecurityService.OwnKeys:output_type -> writ.node.v1.NodeKeys
+	7,  // 14: writ.node.v1.SecurityService.NoteOrders:output_type -> writ.node.v1.NoteOrdersResponse
+	10, // [10:15] is the sub-list for method output_type
+	5,  // [5:10] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_security_proto_init() }
@@ -983,7 +1120,7 @@ func file_writ_node_v1_security_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_security_proto_rawDesc), len(file_writ_node_v1_security_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

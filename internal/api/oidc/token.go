@@ -1,0 +1,142 @@
+package oidc
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/go-jose/go-jose/v4"
+	"github.com/go-jose/go-jose/v4/json"
+)
+
+const (
+	// MaxTokenBytes is the size of the largest token.
+	MaxTokenBytes = 16 << 10
+	// Leeway is how far the clocks of an issuer and a node may differ.
+	Leeway = 30 * time.Second
+	// maxSubjectBytes is the limit that OpenID Connect sets.
+	maxSubjectBytes = 255
+	// maxDate is the end of the year 9999, in Unix seconds.
+	maxDate = 253402300799
+)
+
+// Token is a well-formed JSON Web Token. Nothing in it can be trusted until [KeySet.Verify] has accepted it.
+type Token struct {
+	Issuer, Subject string
+	Audience        []string
+	Validity        Validity
+	Claims          Claims
+
+	signed *jose.JSONWebSignature
+}
+
+// Validity is the period that a token states.
+type Validity struct{ Start, Expiry time.Time }
+
+// End returns the time from which the token is refused.
+func (v Validity) End() time.Time { return v.Expiry.Add(Leeway) }
+
+// Check returns an error unless the token is valid at the given time.
+func (v Validity) Check(now time.Time) error {
+	switch {
+	case !now.Before(v.End()):
+		return fmt.Errorf("it expired at %s, and the node's time is %s: get a new one", date(v.Expiry), date(now))
+	case now.Add(Leeway).Before(v.Start):
+		return fmt.Errorf("it is not valid before %s, and the node's time is %s: check the clocks", date(v.Start), date(now))
+	}
+	return nil
+}
+
+func date(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+
+// HasTokenForm reports whether a text has the three parts of a signed token.
+func HasTokenForm(text string) bool { return strings.Count(text, ".") == 2 }
+
+// algorithms returns the signature algorithms that a token may use. All are asymmetric.
+func algorithms() []jose.SignatureAlgorithm {
+	return []jose.SignatureAlgorithm{
+		jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512, jose.ES256, jose.ES384, jose.ES512, jose.EdDSA,
+	}
+}
+
+// Parse reads a token in the compact form. Its errors quote no more of a token than the name of its algorithm.
+func Parse(text string) (*Token, error) {
+	if len(text) > MaxTokenBytes {
+		return nil, fmt.Errorf("it has %d bytes, and the limit is %d: have the issuer put fewer claims into it", len(text), MaxTokenBytes)
+	}
+	signed, err := jose.ParseSignedCompact(text, algorithms())
+	if wrong, ok := errors.AsType[*jose.ErrUnexpectedSignatureAlgorithm](err); ok {
+		return nil, fmt.Errorf("its algorithm %.16q is not one of %s", wrong.Got, algorithms())
+	}
+	if err != nil {
+		return nil, errors.New("it is not a well-formed JSON Web Token: check that it was copied whole")
+	}
+	for _, name := range []jose.HeaderKey{"crit", "b64"} {
+		if _, set := signed.Signatures[0].Header.ExtraHeaders[name]; set {
+			return nil, fmt.Errorf("its header has %q, but no extension is supported", name)
+		}
+	}
+	t := &Token{signed: signed}
+	if t.Claims, err = parseClaims(signed.UnsafePayloadWithoutVerification()); err != nil {
+		return nil, err
+	}
+	if err := cmp.Or(t.readNames(), t.readValidity()); err != nil {
+		return nil, err
+	}
+	return t, nil
+}
+
+// parseClaims decodes a payload with go-jose's decoder, which unlike the standard one refuses duplicate names.
+func parseClaims(payload []byte) (claims Claims, err error) {
+	dec := json.NewDecoder(bytes.NewReader(payload))
+	dec.UseNumber()
+	if !utf8.Valid(payload) || json.Unmarshal(payload, new(json.RawMessage)) != nil || dec.Decode(&claims) != nil {
+		return nil, errors.New("its claims are not one JSON object in UTF-8 with distinct names")
+	}
+	return claims, nil
+}
+
+func (t *Token) readNames() error {
+	t.Issuer, _ = t.Claims["iss"].(string)
+	t.Subject, _ = t.Claims["sub"].(string)
+	for _, value := range elements(t.Claims["aud"]) {
+		audience, ok := value.(string)
+		if !ok {
+			return errors.New(`its claim "aud" must name the audience, as a string or a list of strings`)
+		}
+		t.Audience = append(t.Audience, audience)
+	}
+	switch {
+	case t.Issuer == "":
+		return errors.New(`its claim "iss" must name the issuer`)
+	case t.Subject == "", len(t.Subject) > maxSubjectBytes, strings.ContainsFunc(t.Subject, unicode.IsControl):
+		return fmt.Errorf(`its claim "sub" must name the subject, in 1 to %d bytes without control characters`, maxSubjectBytes)
+	}
+	return nil
+}
+
+func (t *Token) readValidity() error {
+	for _, name := range []string{"exp", "nbf", "iat"} {
+		value, set := t.Claims[name]
+		if !set && name != "exp" {
+			continue
+		}
+		number, _ := value.(json.Number)
+		seconds, err := number.Float64()
+		if err != nil || seconds < 0 || seconds > maxDate {
+			return fmt.Errorf("its claim %q must be a time, as a number of seconds since 1970", name)
+		}
+		switch at := time.UnixMilli(int64(seconds * 1000)); {
+		case name == "exp":
+			t.Validity.Expiry = at
+		case at.After(t.Validity.Start):
+			t.Validity.Start = at
+		}
+	}
+	return nil
+}
