@@ -176,6 +176,10 @@ linters:
           list-mode: lax
           files: [$all, "!**/internal/services/backup/*.go"]
           deny: [{pkg: filippo.io/age, desc: only internal/services/backup}]
+        jose-in-oidc:
+          list-mode: lax
+          files: [$all, "!$test", "!**/internal/api/oidc/*.go", "!**/test/**"]
+          deny: [{pkg: github.com/go-jose, desc: only internal/api/oidc}]
         cron-library-in-tests:
           list-mode: lax
           files: [$all, "!$test"]

@@ -486,7 +486,16 @@ tests:
       - {series: 'writ_tls_expiry_timestamp_seconds{instance="plain"}', values: 0x70}
       - {series: 'writ_security_files_refused{instance="n1"}', values: 1x70}
       - {series: 'writ_security_half_changed{instance="n1"}', values: 1x70}
+      - {series: 'writ_issuer_refresh_failing{instance="n1",issuer="corp"}', values: 1x70}
+      - {series: 'writ_issuer_refresh_failing{instance="n2",issuer="corp"}', values: '1x3 0x66'}
     alert_rule_test:
+      - eval_time: 6m
+        alertname: WritIssuerKeysStale
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1, issuer: corp}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writissuerkeysstale
+              summary: Node n1 cannot refresh the keys of the issuer corp
       - eval_time: 1m
         alertname: WritCertificateExpires
         exp_alerts:

@@ -208,7 +208,8 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 	if err == nil {
 		err = id.AllowMethod(method, request)
 	}
-	if !permission.Audited() || !g.audits(ctx) {
+	// A token that cannot be checked yet has not been refused, and its call will be repeated.
+	if !permission.Audited() || !g.audits(ctx) || err != nil && entity.ReasonOf(err) == entity.NotExecuted {
 		return &id, nil, err
 	}
 	method = path.Base(method)

@@ -1,0 +1,2 @@
+// Package signon tests nodes that accept the tokens of an OpenID Connect issuer.
+package signon
