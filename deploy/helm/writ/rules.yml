@@ -485,6 +485,13 @@ groups:
         annotations:
           runbook: docs/operate/alerts.md#writtokenexpires
           summary: A token expires within 7 days
+      - alert: WritIssuerKeysStale
+        expr: writ_issuer_refresh_failing == 1
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writissuerkeysstale
+          summary: Node {{ $labels.instance }} cannot refresh the keys of the issuer {{ $labels.issuer }}
       - alert: WritNodeExposed
         expr: writ_security_exposed == 1
         labels: {severity: ticket}
