@@ -23,6 +23,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/platform/socket"
+	"writ/internal/base/util/bearer"
 	"writ/internal/base/util/longlock"
 	"writ/internal/base/util/pause"
 	"writ/internal/base/util/unwanted"
@@ -44,6 +45,7 @@ const (
 // worker keeps one connection to each node, and offers them one manifest.
 type worker struct {
 	cfg       Config
+	tokens    *bearer.Source
 	app, hash string
 	strict    bool
 	registry  *entity.Registry
@@ -86,6 +88,10 @@ func run(ctx context.Context, cfg Config, app App, registry *entity.Registry, ha
 	if len(seeds) == 0 {
 		return errors.New("a worker needs the URL of at least one node")
 	}
+	tokens, err := bearer.New(cfg.Token, cfg.TokenFile, cfg.GetToken, cfg.Logger)
+	if err != nil {
+		return fmt.Errorf("the token: %w", err)
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	loops, stuck := &sync.WaitGroup{}, make(chan struct{}, 1)
@@ -94,7 +100,7 @@ func run(ctx context.Context, cfg Config, app App, registry *entity.Registry, ha
 		ctx, stop := context.WithCancel(ctx)
 		life, finish := context.WithCancel(context.WithoutCancel(ctx))
 		w := &worker{
-			cfg: cfg, app: app.Name, hash: hash, strict: app.Strict, registry: registry, functions: app.Functions, seeds: seeds, loops: loops, stuck: stuck, stop: stop,
+			cfg: cfg, tokens: tokens, app: app.Name, hash: hash, strict: app.Strict, registry: registry, functions: app.Functions, seeds: seeds, loops: loops, stuck: stuck, stop: stop,
 			limits: limits, life: life, calls: newCalls(cfg.Logger), dialing: map[string]bool{}, listed: map[string]time.Time{}, connected: map[string]view{},
 		}
 		for _, u := range seeds {
@@ -289,9 +295,11 @@ type link struct {
 	current          bool
 	conn             net.Conn
 	writing          longlock.Mutex
-	takeovers        bool // set if the node reads a status
-	reports          bool // set if it also reads the free places, and keeps a stopping worker
-	leaving          bool // set if the worker was stopping when it connected
+	takeovers        bool   // set if the node reads a status
+	reports          bool   // set if it also reads the free places, and keeps a stopping worker
+	leaving          bool   // set if the worker was stopping when it connected
+	token            string // the one with which the worker has connected
+	refusal          string // why the node refuses the latest renewal
 	reportDue, ended chan struct{}
 }
 
@@ -303,6 +311,10 @@ func (l *link) run(ctx context.Context) error {
 		}
 	}()
 	l.leaving = ctx.Err() != nil
+	var err error
+	if l.token, err = l.worker.tokens.Token(l.worker.life); err != nil {
+		return err
+	}
 	upgraded, err := socket.Hedge(socket.WithResolver(l.worker.life, &l.worker.names), connectPatience, l.connect)
 	if err != nil {
 		return err
@@ -340,7 +352,7 @@ func (l *link) run(ctx context.Context) error {
 			}
 			err = errors.New(f.Reason)
 		case workerproto.Pong, workerproto.Started, workerproto.Results, workerproto.Return, workerproto.Claimed, workerproto.Ready,
-			workerproto.Gone, workerproto.Room, workerproto.Leave: // only workers send these
+			workerproto.Gone, workerproto.Room, workerproto.Renew, workerproto.Leave: // only workers send these
 		}
 	}
 	return err
@@ -424,8 +436,8 @@ func (l *link) upgrade(c *upgradedConn) error {
 		Method: http.MethodGet, URL: &url.URL{Host: l.url.Host, Path: workerproto.Path, RawQuery: query.Encode()},
 		Header: http.Header{"Connection": {"Upgrade"}, "Upgrade": {workerproto.Upgrade}},
 	}
-	if w.cfg.Token != "" {
-		req.Header.Set("Authorization", "Bearer "+w.cfg.Token)
+	if l.token != "" {
+		req.Header.Set("Authorization", "Bearer "+l.token)
 	}
 	if err := req.Write(c.Conn); err != nil {
 		return err
@@ -471,6 +483,7 @@ func (l *link) pinged(ctx context.Context, f *workerproto.Frame) error {
 		l.reports = f.Reports
 		l.startReports(ctx)
 	}
+	l.followToken(f, first)
 	if l.owner && (first || l.current != f.Current) {
 		l.current = f.Current
 		w.cfg.Logger.Info("connected to a node", slog.String("node", f.Node), slog.Bool("manifest_is_current", f.Current))

@@ -61,6 +61,12 @@ type Config struct {
 	URLs []string
 	// Token must have the permission "work", if the cluster has tokens.
 	Token string
+	// TokenFile takes the place of Token. The worker reads the file every second, and passes a new token to the nodes
+	// without reconnecting. It keeps the last good token if the file is a pipe, empty or gone.
+	TokenFile string
+	// GetToken takes the place of Token. It is called every second, one call at a time, so it should cache its token, and
+	// replace it well before it expires. While it fails or is slow, the worker keeps the last good token.
+	GetToken func(context.Context) (string, error)
 	// TLS is used for https. If it is nil, the system's certificate authorities are trusted.
 	TLS *tls.Config
 	// GetTLS takes the place of TLS, and is called for each new connection. With client.TLSFromFiles, the worker follows a
@@ -116,7 +122,7 @@ func writeManifest(app App) error {
 
 // Main is the main function of a worker. When "writ deploy" starts the binary, Main prints the app's
 // manifest. Otherwise it runs until SIGINT or SIGTERM. It reads its settings from the environment variables
-// WRIT_URL (a comma-separated list), WRIT_TOKEN, WRIT_CA and WRIT_READY_ADDR.
+// WRIT_URL (a comma-separated list), WRIT_WORKER_TOKEN_FILE or else WRIT_TOKEN, WRIT_CA and WRIT_READY_ADDR.
 func Main(app App) {
 	if err := runMain(app); err != nil {
 		fmt.Fprintln(os.Stderr, "worker:", err)
@@ -128,7 +134,10 @@ func runMain(app App) error {
 	if os.Getenv(manifest.PrintEnv) != "" {
 		return writeManifest(app)
 	}
-	cfg := Config{URLs: strings.Split(cmp.Or(os.Getenv("WRIT_URL"), defaultURL), ","), Token: os.Getenv("WRIT_TOKEN")}
+	cfg := Config{URLs: strings.Split(cmp.Or(os.Getenv("WRIT_URL"), defaultURL), ","), TokenFile: os.Getenv("WRIT_WORKER_TOKEN_FILE")}
+	if cfg.TokenFile == "" {
+		cfg.Token = os.Getenv("WRIT_TOKEN")
+	}
 	if file := os.Getenv("WRIT_CA"); file != "" {
 		var err error
 		if cfg.GetTLS, err = tlsfiles.Follow(file, "", "", slog.Default()); err != nil {

@@ -1,10 +1,13 @@
 package httpapi
 
 import (
+	"cmp"
 	"io"
 	"net/http"
 	"strings"
 
+	"writ/actors/entity"
+	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
 	"writ/internal/base/workerproto"
 	"writ/internal/kinds/remote"
@@ -48,13 +51,11 @@ func (a *API) admitWorker(w http.ResponseWriter, r *http.Request, p Port) (peer 
 	peer.Takeovers = query.Has("takeovers")
 	peer.Reports = query.Has("reports")
 	peer.Leaving = query.Has("leaving")
-	peer.Recheck = func() (func(string) bool, error) {
-		_, id, err := a.cfg.Service.Authenticate(r.Context(), r.Header.Values)
-		if err == nil {
-			err = id.AllowWork()
-		}
-		return id.MayKind, err
-	}
+	access := &workerAccess{header: r.Header.Clone(), identify: func(h http.Header) (auth.Identity, error) {
+		_, id, err := a.cfg.Service.Authenticate(r.Context(), h.Values)
+		return id, err
+	}}
+	peer.Recheck, peer.Renew = access.recheck, access.renew
 	if peer.MayKind, err = peer.Recheck(); err != nil {
 		return peer, err
 	}
@@ -67,6 +68,41 @@ func (a *API) admitWorker(w http.ResponseWriter, r *http.Request, p Port) (peer 
 		}
 	}
 	return peer, nil
+}
+
+// workerAccess holds the token of a worker's connection. One goroutine uses it at a time.
+type workerAccess struct {
+	identify func(http.Header) (auth.Identity, error)
+	header   http.Header // has the current token
+	tenant   string      // that token's own, as of the latest check
+	ended    error       // set by a renewal that the connection must not survive
+}
+
+// recheck implements [remote.Peer.Recheck].
+func (w *workerAccess) recheck() (mayKind func(string) bool, _ error) {
+	id, err := w.identify(w.header)
+	if err = cmp.Or(w.ended, err, id.AllowWork()); err != nil {
+		return nil, err
+	}
+	w.tenant = id.OwnTenant()
+	return id.MayKind, nil
+}
+
+// renew implements [remote.Peer.Renew]. It takes any valid token, so that the former one's permissions end at once.
+func (w *workerAccess) renew(token string) error {
+	header := w.header.Clone()
+	header.Set("Authorization", "Bearer "+token)
+	id, err := w.identify(header)
+	switch {
+	case err != nil && entity.ReasonOf(err) == entity.Denied:
+		w.ended = err
+	case err != nil:
+		return err
+	case id.OwnTenant() != w.tenant:
+		w.ended = entity.Errorf(entity.Denied, "the new token belongs to the tenant %q, and the connection to %q: connect again", id.OwnTenant(), w.tenant)
+	}
+	w.header = header
+	return nil
 }
 
 func isUnprintable(c rune) bool { return c < ' ' || c > '~' }

@@ -47,6 +47,7 @@ const (
 	Dismiss  FrameType = "dismiss"
 	Confirm  FrameType = "confirm"
 	Room     FrameType = "room"
+	Renew    FrameType = "renew"
 	Leave    FrameType = "leave"
 	Bye      FrameType = "bye"
 )
@@ -88,6 +89,10 @@ type Header struct {
 	Status    *Status `json:"status,omitempty"`
 	// Reports is set in the pings of a node that reads Stay, Places and the attempts of orphans.
 	Reports bool `json:"reports,omitempty"`
+	// Renewals is set in the pings of a node that reads Renew. Their Reason says why it refuses the latest Token.
+	Renewals bool `json:"renewals,omitempty"`
+	// Token belongs to Renew. It replaces the connection's token.
+	Token string `json:"token,omitempty"`
 	// Stay belongs to Leave. The worker wants no new work, but keeps the connection.
 	Stay bool `json:"stay,omitempty"`
 	// Places belongs to Room. It accounts for the connection's calls up to Number.

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"writ/internal/base/fault/boundary"
+	"writ/internal/base/util/bearer"
 	"writ/internal/base/workerproto"
 )
 
@@ -26,8 +27,8 @@ const (
 	// own.
 	frameBytes = 1 << 20
 	// controlBytes limits the size of a frame from a worker that has no unanswered tasks, and so has no
-	// results to send.
-	controlBytes = 4 << 10
+	// results to send. It has room for a token in which JSON escapes every character with a backslash.
+	controlBytes = 4<<10 + 2*bearer.MaxBytes
 	// statusBytes takes its place for a worker that lists its orphans, and whose reply can cross a call's release.
 	statusBytes = workerproto.MaxHeader
 	// callGrace is how much longer a late worker stays connected while its sink functions run. Without the connection,
@@ -57,6 +58,8 @@ type Peer struct {
 	// Recheck authenticates the worker again, and returns a function that replaces MayKind. Recheck is called
 	// before each ping, so that a revoked token ends the connection. It may be nil.
 	Recheck func() (func(kind string) bool, error)
+	// Renew gives Recheck another token. It fails, and changes nothing, if that token is not valid. It may be nil.
+	Renew func(token string) error
 }
 
 // conn is the connection of one worker. The pool's mutex protects its mutable fields.
@@ -67,6 +70,7 @@ type conn struct {
 	socket  net.Conn
 	wake    chan struct{}
 	mayKind func(kind string) bool
+	renewal renewal
 
 	history    history
 	restsUntil map[*rotation]uint64 // the turn until which others are preferred
@@ -307,16 +311,12 @@ func (c *conn) send(f *workerproto.Frame) error {
 
 func (c *conn) ping(peer Peer) error {
 	cfg := &c.pool.cfg
-	if peer.Recheck != nil {
-		mayKind, err := peer.Recheck()
-		if err != nil {
-			return err
-		}
-		c.pool.mu.Lock()
-		c.mayKind = mayKind
-		c.pool.mu.Unlock()
+	refusal, err := c.authenticate(peer)
+	if err != nil {
+		return err
 	}
 	ping := workerproto.Header{Type: workerproto.Ping, Node: cfg.Node, Current: c.pool.IsCurrent(&c.Worker), Takeovers: c.takeovers, Reports: c.reports}
+	ping.Renewals, ping.Reason = peer.Renew != nil, refusal
 	if cfg.Nodes != nil {
 		ping.Nodes = cfg.Nodes()
 	}
@@ -462,6 +462,9 @@ func (c *conn) handle(f *workerproto.Frame) error {
 		c.Leaving = true
 		c.stays = f.Stay
 		c.signal()
+	case workerproto.Renew:
+		c.renewal = renewal{token: f.Token}
+		c.pingSoon()
 	case workerproto.Room:
 		c.places, c.placesUpTo = f.Places, f.Number
 		notify(c.pool.roomChanged)
