@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/url"
 	"sync/atomic"
 	"time"
@@ -19,6 +20,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/mux"
+	"writ/internal/base/util/bearer"
 	"writ/internal/base/util/retrybudget"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding"
@@ -42,6 +44,10 @@ func New(cfg Config) (*Client, error) {
 		return nil, fmt.Errorf("client: %w", err)
 	}
 	c := &Client{cfg: cfg.withDefaults()}
+	var err error
+	if c.nodes.tokens, err = bearer.New(cfg.Token, cfg.TokenFile, cfg.GetToken, slog.Default()); err != nil {
+		return nil, fmt.Errorf("client: the token: %w", err)
+	}
 	if err := c.nodes.open(c.cfg); err != nil {
 		return nil, errors.Join(fmt.Errorf("client: %w", err), c.Close())
 	}
@@ -91,14 +97,14 @@ func (c *Client) pick(at uint64) (node *endpoint, next uint64) {
 	return all[at%n], at + 1
 }
 
-func (c *Config) authorize(ctx context.Context) context.Context {
+func (c *Config) authorize(ctx context.Context, token string) context.Context {
 	if tenant := c.tenant(ctx); tenant != nil {
 		ctx = metadata.AppendToOutgoingContext(ctx, tenantHeader, url.PathEscape(*tenant))
 	}
-	if c.Token == "" {
+	if token == "" {
 		return ctx
 	}
-	return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+c.Token)
+	return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token)
 }
 
 // Outcome is the result of an executed command.

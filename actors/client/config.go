@@ -26,6 +26,12 @@ type Config struct {
 	Addresses []string
 	// Token is sent as a bearer token, unless it is empty.
 	Token string
+	// TokenFile takes the place of Token. A client that is in use reads the file every second, and at once if a node
+	// refuses its token. It keeps the last good token if the file is a pipe, empty or gone.
+	TokenFile string
+	// GetToken takes the place of Token. It is called as often as TokenFile is read, one call at a time, so it should cache
+	// its token, and replace it before it expires. While it fails or is slow, the client keeps the last good token.
+	GetToken func(context.Context) (string, error)
 	// Tenant is the tenant to act for, unless a call uses [WithTenant]. The
 	// default is the token's own tenant.
 	Tenant string

@@ -151,6 +151,9 @@ type answer struct {
 // deferred reports whether the command has begun, and its reply is still to come.
 func (a *answer) deferred() bool { return a.err.Details[entity.PendingUntil] != "" }
 
+// refusesToken reports whether a node, or a proxy before it, has not accepted the attempt's token.
+func (a *answer) refusesToken() bool { return a.rejected == nil && a.err.Code == codes.Unauthenticated }
+
 func read(st *status.Status) answer {
 	a := answer{err: &Error{Code: st.Code(), Message: st.Message()}}
 	for _, d := range st.Details() {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"writ/internal/base/dial"
+	"writ/internal/base/util/bearer"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -16,6 +17,7 @@ import (
 // for each, so that a failing node can be skipped.
 type nodes struct {
 	cfg     Config
+	tokens  *bearer.Source
 	current atomic.Pointer[[]*endpoint]
 	names   dial.Names
 	first   func() <-chan struct{} // begins the first resolution, and returns when to stop waiting for it

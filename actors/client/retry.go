@@ -72,6 +72,9 @@ type call struct {
 	// lastFromWrit is the last error that came from a Writ node. The call prefers to report it, because it
 	// says more about a failing cluster than a later connection error does.
 	lastFromWrit *Error
+	// token is that of the current attempt. renewed is set if it replaces one that the previous attempt was refused for.
+	token   string
+	renewed bool
 }
 
 func (c *Client) newCall(effect bool, try attempt) *call {
@@ -100,6 +103,10 @@ func (k *call) run(ctx context.Context) error {
 		k.attempts++
 		node, at = k.client.pick(at)
 		a, v := k.once(ctx, node)
+		k.unknown = k.unknown || v.unknown
+		if k.renew(ctx, a) {
+			continue
+		}
 		switch {
 		case a == nil || a.rejected != nil || !v.again || v.notYet || a.deferred():
 			k.budget.answered()
@@ -118,7 +125,6 @@ func (k *call) run(ctx context.Context) error {
 			a.rejected.Attempts = k.attempts
 			return a.rejected
 		}
-		k.unknown = k.unknown || v.unknown
 		if k.effect && k.unknown {
 			// The retry may need only the outcome, so it must not compete with a crowd of refused calls for tokens.
 			k.budget.shared = &k.client.outcomes
@@ -155,6 +161,13 @@ func (k *call) run(ctx context.Context) error {
 	}
 }
 
+// renew reports whether an attempt was refused for a token that has a replacement. It never does so twice in a row,
+// because a function may return another bad token each time.
+func (k *call) renew(ctx context.Context, a *answer) bool {
+	k.renewed = !k.renewed && a != nil && a.refusesToken() && k.client.nodes.tokens.Renewed(ctx, k.token)
+	return k.renewed
+}
+
 // forgetRoutes discards the cached list of shard leaders after a failed attempt, because the list may point
 // to a node that is cut off from the cluster. It keeps the list after NOT_YET and OVERLOADED, which give no
 // reason to doubt it.
@@ -180,6 +193,10 @@ func (k *call) reportRetry(last *Error) {
 
 // once makes one attempt. It returns a nil answer on success.
 func (k *call) once(ctx context.Context, node *endpoint) (*answer, retryDecision) {
+	var err error
+	if k.token, err = k.client.nodes.tokens.Token(ctx); err != nil {
+		return &answer{err: &Error{Reason: ReasonNotExecuted, Code: codes.Unavailable, Message: err.Error()}}, retryDecision{again: true}
+	}
 	ctx, cancel := context.WithTimeout(ctx, max(k.timeout, k.client.cfg.AttemptTimeout))
 	defer cancel()
 	// A call that is slow by nature, such as List or a read that waits for a version, says nothing about the
@@ -218,7 +235,7 @@ func (k *call) send(ctx context.Context, node *endpoint) (bool, error) {
 			return true, err
 		}
 	}
-	ctx, sent := dial.WithSent(k.client.cfg.authorize(ctx))
+	ctx, sent := dial.WithSent(k.client.cfg.authorize(ctx, k.token))
 	if k.search != nil {
 		err := k.search(ctx, writv1.NewCatalogServiceClient(node.conn))
 		return sent.Load(), err

@@ -21,15 +21,19 @@ type sharedStream[Req proto.Message, Resp mux.Response] struct {
 	fence *epochFence
 	// epoch is the cluster's epoch, as far as the client knew when it opened the stream.
 	epoch atomic.Pointer[string]
+	// token is the one with which the client opened the stream.
+	token atomic.Pointer[string]
 }
 
 // init prepares the stream for a gRPC method. cfg needs only the functions that depend on the messages.
 func (s *sharedStream[Req, Resp]) init(n *nodes, e *endpoint, method string, cfg mux.Config[Req, Resp]) {
 	cfg.Open = func(ctx context.Context) (grpc.ClientStream, error) {
 		s.epoch.Store(n.fence.latest.Load())
+		token := n.tokens.Latest()
+		s.token.Store(&token)
 		// Turn off gRPC's size limits, because one oversized response would make gRPC end the stream for
 		// all callers. The method checkReceived checks the size of each response instead.
-		return e.conn.NewStream(n.cfg.authorize(ctx), &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, method,
+		return e.conn.NewStream(n.cfg.authorize(ctx, token), &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, method,
 			grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32))
 	}
 	cfg.Routes = func(routes *writv1.Routes) {
@@ -40,9 +44,10 @@ func (s *sharedStream[Req, Resp]) init(n *nodes, e *endpoint, method string, cfg
 }
 
 // call is like [mux.Client.Call]. It replaces a stream that was opened before the client learned of the latest
-// restore, because that stream may lead to the cluster that was replaced.
-func (s *sharedStream[Req, Resp]) call(ctx context.Context, req Req) (none Resp, _ mux.SendStatus, _ error) {
-	if s.epoch.Load() != s.fence.latest.Load() {
+// restore, because that stream may lead to the cluster that was replaced. It also replaces a stream that has
+// another token than the call.
+func (s *sharedStream[Req, Resp]) call(ctx context.Context, token string, req Req) (none Resp, _ mux.SendStatus, _ error) {
+	if own := s.token.Load(); own == nil || *own != token || s.epoch.Load() != s.fence.latest.Load() {
 		s.Replace()
 		return none, mux.Declined, nil
 	}
@@ -96,7 +101,7 @@ func (k *call) onStream(ctx context.Context, node *endpoint) (mux.SendStatus, er
 	if k.read != nil {
 		return k.readOnStream(ctx, node)
 	}
-	resp, sendStatus, err := node.commands.call(ctx, k.command)
+	resp, sendStatus, err := node.commands.call(ctx, k.token, k.command)
 	// Clear the fields that only a stream uses, because a node refuses them if the retry is a unary call.
 	k.command.Tag, k.command.Control = 0, nil
 	if sendStatus == mux.Declined || err != nil {
@@ -114,7 +119,7 @@ func (k *call) readOnStream(ctx context.Context, node *endpoint) (mux.SendStatus
 	if k.client.large.Likely(k.read) {
 		return mux.Declined, nil
 	}
-	resp, sendStatus, err := node.reads.call(ctx, &writv1.ReadStreamRequest{Read: k.read, Tenant: k.client.cfg.tenant(ctx)})
+	resp, sendStatus, err := node.reads.call(ctx, k.token, &writv1.ReadStreamRequest{Read: k.read, Tenant: k.client.cfg.tenant(ctx)})
 	if sendStatus == mux.Declined || err != nil {
 		return sendStatus, err
 	}

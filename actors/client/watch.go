@@ -45,9 +45,10 @@ type Changes[S proto.Message] struct {
 // Intermediate states may be skipped and a state may be repeated, but an older
 // state never follows a newer one.
 //
-// If its node fails, Watch continues on another. It always ends with an error:
-// the context ended, the request was refused, or no node was reachable within
-// the call timeout.
+// If its node fails, Watch continues on another, and if the client's token is
+// replaced, it continues with the new one. It always ends with an error: the
+// context ended, the request was refused, or no node was reachable within the
+// call timeout.
 func Watch[S proto.Message](ctx context.Context, c *Client, kind entity.Name[S], opts ...WatchOptions) iter.Seq2[Changes[S], error] {
 	return func(yield func(Changes[S], error) bool) {
 		o := lastOf(opts)
@@ -77,17 +78,26 @@ type watcher struct {
 	req    *writv1.WatchRequest
 	stream writv1.CatalogService_WatchClient // nil until the first stream is opened
 	end    context.CancelFunc
+	token  string // the stream's
+	// advanced is set once the stream has delivered more than its first, empty batch. Only then does a new token replace
+	// it, so that frequent renewals cannot starve a slow caller.
+	advanced bool
 }
 
 func (w *watcher) next(ctx context.Context) (*writv1.WatchResponse, error) {
-	if w.stream == nil {
+	tokens := w.client.nodes.tokens
+	if w.stream == nil || w.advanced && tokens.Latest() != w.token {
 		return w.open(ctx)
 	}
 	res, err := w.stream.Recv()
 	if err == nil {
+		w.advanced = true
 		return res, nil
 	}
 	a := read(status.Convert(err))
+	if a.refusesToken() && tokens.Renewed(ctx, w.token) {
+		return w.open(ctx)
+	}
 	if ctx.Err() == nil {
 		// Do not retry a batch that exceeds a gRPC size limit, because it would exceed it again.
 		if !classify(a, true).again || !a.info && a.err.Code == codes.ResourceExhausted {
@@ -109,9 +119,10 @@ func (w *watcher) open(ctx context.Context) (first *writv1.WatchResponse, err er
 	}
 	err = w.client.search(ctx, 0, func(attempt context.Context, s writv1.CatalogServiceClient) (err error) {
 		w.end()
+		w.token, w.advanced = w.client.nodes.tokens.Latest(), false
 		// Give the stream its own context, because it must outlive this attempt. The attempt only waits for
 		// the stream's first answer.
-		lasting, end := context.WithCancel(w.client.cfg.authorize(ctx))
+		lasting, end := context.WithCancel(w.client.cfg.authorize(ctx, w.token))
 		w.end = end
 		defer context.AfterFunc(attempt, end)()
 		if w.stream, err = s.Watch(lasting, proto.CloneOf(w.req)); err == nil {

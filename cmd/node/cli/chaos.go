@@ -80,7 +80,7 @@ func (c *chaosCommand) test(ctx context.Context, std streams) (*chaos.Report, er
 	// These describe another cluster, and must not reach the user's commands.
 	for _, name := range []string{
 		"WRIT_ADDR", "WRIT_URL", "WRIT_HTTP", "WRIT_ADDRESS_FILE", "WRIT_TOKEN", "WRIT_TLS", "WRIT_CA", "WRIT_CERT", "WRIT_CERT_KEY",
-		"WRIT_DIR", "WRIT_BACKUPS", "WRIT_BACKUP_KEY_FILE",
+		"WRIT_DIR", "WRIT_BACKUPS", "WRIT_BACKUP_KEY_FILE", "WRIT_WORKER_TOKEN_FILE",
 	} {
 		_ = os.Unsetenv(name) // the name is valid
 	}

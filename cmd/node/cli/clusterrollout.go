@@ -61,6 +61,7 @@ func (c *clusterRolloutCommand) nodes(std streams) (*adminclient.Cluster, error)
 		return nil, err
 	}
 	cluster.Token = strings.TrimSpace(string(token))
+	cluster.Renewals = nil
 	return cluster, nil
 }
 

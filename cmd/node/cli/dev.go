@@ -25,6 +25,7 @@ import (
 	"writ/cmd/node/node"
 	"writ/internal/base/platform/durable"
 	"writ/internal/base/shardmap"
+	"writ/internal/base/util/bearer"
 	"writ/internal/base/util/pause"
 	"writ/internal/node/telemetry"
 	"writ/internal/services/schemaguard"
@@ -47,7 +48,12 @@ type devCommand struct {
 	examplesFlag `embed:""`
 	logFlags     `embed:""`
 	kong.Plugins
+
+	renewals *bearer.Source // nil unless the token is from a file
 }
+
+// followToken implements [tokenFollower].
+func (c *devCommand) followToken(file *bearer.Source) { c.renewals = file }
 
 // readyFile is the content of --ready-file.
 type readyFile struct {
@@ -108,7 +114,7 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 	}
 	ctx, stop := untilTerminalCloses(ctx)
 	defer stop()
-	worker := &devWorker{argv: c.Worker, sources: devSources{root: ".", dataDir: c.Dir, log: std.err}, nodes: ready.Nodes, std: std}
+	worker := &devWorker{argv: c.Worker, sources: devSources{root: ".", dataDir: c.Dir, log: std.err}, nodes: ready.Nodes, std: std, renewals: c.renewals}
 	err = c.serve(ctx, c.hosted(kinds), worker, wanted, level, std)
 	if !errors.Is(err, errExampleName) {
 		return err
@@ -148,7 +154,7 @@ func (c *devCommand) serve(ctx context.Context, kinds definers, worker *devWorke
 	}
 	defer onHangUp(nodes...)()
 	defer worker.stop()
-	functions := &devFunctions{address: ready.Nodes[0].GRPC, fromFile: wanted[0].GetSet(), log: std.err}
+	functions := &devFunctions{address: ready.Nodes[0].GRPC, fromFile: wanted[0].GetSet(), log: std.err, renewals: c.renewals}
 	defer functions.stop()
 	if len(c.Worker) > 0 && slices.ContainsFunc(kinds, isExample) {
 		err = awaitReadyWithExamples(ctx, nodes, worker)

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"writ/internal/base/util/bearer"
 	"writ/internal/base/util/pause"
 	"writ/internal/kinds/apps"
 	"writ/internal/tools/adminclient"
@@ -21,6 +22,7 @@ import (
 // address or secret, so a developer has nothing to add to its declaration.
 type devFunctions struct {
 	address  string
+	renewals *bearer.Source
 	fromFile map[string]string // the sinks that --sinks defines
 	log      io.Writer
 	handled  map[string]string // by app: the hash of the manifest whose sinks were defined
@@ -33,7 +35,7 @@ type devFunctions struct {
 func (f *devFunctions) start(ctx context.Context) {
 	ctx, f.cancel = context.WithCancel(ctx)
 	f.handled = map[string]string{}
-	cluster := adminclient.NewCluster(adminclient.Config{Addresses: []string{f.address}, Token: os.Getenv("WRIT_TOKEN")})
+	cluster := adminclient.NewCluster(adminclient.Config{Addresses: []string{f.address}, Token: os.Getenv("WRIT_TOKEN"), Renewals: f.renewals})
 	allowed := f.update(ctx, cluster.Admin())
 	f.running.Go(func() {
 		defer cluster.Close()

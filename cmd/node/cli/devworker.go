@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"writ/cmd/node/node"
+	"writ/internal/base/util/bearer"
 	"writ/internal/base/util/pause"
 	"writ/internal/kinds/apps/manifest"
 	"writ/internal/tools/adminclient"
@@ -29,6 +30,7 @@ type devWorker struct {
 	argv      []string
 	nodes     []readyNode
 	std       streams
+	renewals  *bearer.Source
 	sources   devSources
 	seen      string // the sources before the latest manifest was written
 	previewed []byte // the manifest for the first deploy, if it has been read
@@ -127,7 +129,7 @@ func (w *devWorker) warnOfOldLibrary(ctx context.Context, cluster *adminclient.C
 }
 
 func (w *devWorker) cluster() *adminclient.Cluster {
-	return adminclient.NewCluster(adminclient.Config{Addresses: []string{w.nodes[0].GRPC}, Token: os.Getenv("WRIT_TOKEN")})
+	return adminclient.NewCluster(adminclient.Config{Addresses: []string{w.nodes[0].GRPC}, Token: os.Getenv("WRIT_TOKEN"), Renewals: w.renewals})
 }
 
 func (w *devWorker) stop() {
@@ -207,6 +209,9 @@ func (w *devWorker) supervise(ctx context.Context) {
 	for pause.For(ctx, time.Millisecond) {
 		cmd := exec.CommandContext(ctx, w.argv[0], w.argv[1:]...)
 		cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), w.urlVariable()), w.std.out, w.std.err
+		if w.renewals != nil {
+			cmd.Env = append(cmd.Env, "WRIT_TOKEN="+w.renewals.Latest())
+		}
 		cmd.WaitDelay = 5 * time.Second
 		err := runGroup(ctx, cmd)
 		w.exited.Store(true)

@@ -179,7 +179,8 @@ var noDuration = regexp.MustCompile(`expected duration but got ("[^"]*"): time: 
 
 // parse parses the arguments and runs the subcommand that they select.
 func parse(parser *kong.Kong, args []string) error {
-	if err := readSettings(); err != nil {
+	tokens, err := readSettings(parser.Stderr)
+	if err != nil {
 		return err
 	}
 	parsed, err := parser.Parse(args)
@@ -201,6 +202,9 @@ func parse(parser *kong.Kong, args []string) error {
 		if err := named.resolveEntity(); err != nil {
 			return err
 		}
+	}
+	if follower, ok := reflect.TypeAssert[tokenFollower](parsed.Selected().Target.Addr()); ok && tokens != nil {
+		follower.followToken(tokens)
 	}
 	return adminclient.Readable(parsed.Run())
 }

@@ -2,6 +2,9 @@ package cli
 
 import (
 	"errors"
+	"fmt"
+	"io"
+	"log/slog"
 	"os"
 	"os/signal"
 	"reflect"
@@ -12,49 +15,68 @@ import (
 	"github.com/alecthomas/kong"
 
 	"writ/cmd/node/node"
+	"writ/internal/base/util/bearer"
 	"writ/internal/base/util/configfile"
 )
 
 // This file makes settings tolerant of how people write them in shells, env files and Compose files. An empty
 // variable counts as unset, and spaces around names and addresses are ignored.
 
-// secrets lists the environment variables whose value can be read from a file instead. The file's path is
-// given in a variable with the suffix _FILE, such as WRIT_TOKEN_FILE. A file is safer, because anyone who can
-// inspect a container can see its environment.
-var secrets = []string{"WRIT_TOKEN", "WRIT_MIRROR_URL"} //nolint:gochecknoglobals // a constant list
-
 // readSettings unsets Writ's and OpenTelemetry's environment variables if they are empty, and loads secrets
-// from their files. It runs before the flags are parsed.
-func readSettings() error {
+// from their files. It runs before the flags are parsed. It returns the source that follows WRIT_TOKEN_FILE, or nil.
+func readSettings(warnings io.Writer) (tokens *bearer.Source, _ error) {
 	for _, variable := range os.Environ() {
 		name, value, _ := strings.Cut(variable, "=")
 		if value == "" && (strings.HasPrefix(name, "WRIT_") || strings.HasPrefix(name, "OTEL_")) {
 			if err := os.Unsetenv(name); err != nil {
-				return err
+				return nil, err
 			}
 		}
 	}
-	for _, name := range secrets {
-		path := os.Getenv(name + "_FILE")
-		if path == "" {
-			continue
+	err := loadSecret("WRIT_TOKEN", func(path string) (_ string, err error) {
+		if tokens, err = bearer.FromFile(path, slog.New(slog.NewTextHandler(warnings, nil))); err != nil {
+			return "", err
 		}
-		if os.Getenv(name) != "" {
-			return usage("%s and %s_FILE are both set: leave one out", name, name)
-		}
-		text, err := configfile.Read(path)
-		if err != nil {
-			return usage("%s_FILE: %w", name, err)
-		}
-		value := strings.TrimSpace(strings.TrimPrefix(string(text), "\ufeff"))
-		if value == "" {
-			return usage("%s_FILE: %s is empty", name, path)
-		}
-		if err := errors.Join(os.Setenv(name, value), os.Unsetenv(name+"_FILE")); err != nil {
-			return usage("%s_FILE: %s: %w", name, path, err)
-		}
+		return tokens.Latest(), nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return tokens, loadSecret("WRIT_MIRROR_URL", readSecret)
+}
+
+// loadSecret sets an environment variable from a file, if one is named in the variable with the suffix _FILE. A file
+// is safer, because anyone who can inspect a container can see its environment. Child processes get only the value.
+func loadSecret(name string, read func(path string) (string, error)) error {
+	path := os.Getenv(name + "_FILE")
+	if path == "" {
+		return nil
+	}
+	if os.Getenv(name) != "" {
+		return usage("%s and %s_FILE are both set: leave one out", name, name)
+	}
+	value, err := read(path)
+	if err != nil {
+		return usage("%s_FILE: %w", name, err)
+	}
+	if err := errors.Join(os.Setenv(name, value), os.Unsetenv(name+"_FILE")); err != nil {
+		return usage("%s_FILE: %s: %w", name, path, err)
 	}
 	return nil
+}
+
+func readSecret(path string) (string, error) {
+	text, err := configfile.Read(path)
+	value := strings.TrimSpace(strings.TrimPrefix(string(text), "\ufeff"))
+	if err == nil && value == "" {
+		err = fmt.Errorf("%s is empty", path)
+	}
+	return value, err
+}
+
+// tokenFollower is a subcommand that uses the later contents of WRIT_TOKEN_FILE.
+type tokenFollower interface {
+	followToken(*bearer.Source)
 }
 
 // checkKeyFile refuses a gossip key file that is missing or empty, or that is given together with a key.

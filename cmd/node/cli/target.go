@@ -3,11 +3,13 @@ package cli
 import (
 	"context"
 	"fmt"
+	"os"
 	"strings"
 	"time"
 
 	"writ/actors/client"
 	"writ/internal/api/auth"
+	"writ/internal/base/util/bearer"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/export"
 	_ "writ/proto/writ/account/v1" // link in the example's types, so the CLI need not ask a node for them
@@ -23,7 +25,15 @@ type target struct {
 	Token    string   `env:"WRIT_TOKEN" help:"Bearer token, if the cluster requires one."`
 	tlsFlags `embed:""`
 
-	cluster *adminclient.Cluster
+	renewals *bearer.Source // nil unless Token is from a file
+	cluster  *adminclient.Cluster
+}
+
+// followToken implements [tokenFollower]. The flag --token overrides the file.
+func (t *target) followToken(file *bearer.Source) {
+	if t.Token == os.Getenv("WRIT_TOKEN") {
+		t.renewals = file
+	}
 }
 
 // AfterApply validates the addresses in --addr, so that a malformed one fails at once instead of after a
@@ -44,7 +54,7 @@ func (t *target) ProvideCluster(std streams) (*adminclient.Cluster, error) {
 		if err != nil {
 			return nil, err
 		}
-		t.cluster = adminclient.NewCluster(adminclient.Config{Addresses: t.Addr, Token: t.Token, GetTLS: getTLS, Notices: std.err})
+		t.cluster = adminclient.NewCluster(adminclient.Config{Addresses: t.Addr, Token: t.Token, Renewals: t.renewals, GetTLS: getTLS, Notices: std.err})
 	}
 	return t.cluster, nil
 }

@@ -16,6 +16,7 @@ import (
 	"writ/internal/api/auth"
 	"writ/internal/base/dial"
 	"writ/internal/base/platform/socket"
+	"writ/internal/base/util/bearer"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -25,6 +26,8 @@ type Config struct {
 	// Addresses are gRPC addresses, host:port. A host name may resolve to several nodes.
 	Addresses []string
 	Token     string
+	// Renewals supplies the tokens that replace Token. It may be nil.
+	Renewals *bearer.Source
 	// Tenant is the tenant for commands and queries. If it is empty, the token's own tenant is used.
 	Tenant string
 	// TLS and GetTLS are as in client.Config.
@@ -34,6 +37,14 @@ type Config struct {
 	Unary bool
 	// Notices receives one line if the cluster does not answer for a while. It may be nil.
 	Notices io.Writer
+}
+
+// Tokens returns the source of the current token.
+func (c *Config) Tokens() *bearer.Source {
+	if c.Renewals != nil {
+		return c.Renewals
+	}
+	return bearer.Fixed(c.Token)
 }
 
 // Cluster creates clients for one cluster. They connect on first use, and Close closes them all.
@@ -107,7 +118,7 @@ func (c *Cluster) Admin() nodev1.AdminServiceClient {
 
 // Client returns a client for commands and queries.
 func (c *Cluster) Client() (*client.Client, error) {
-	cl, err := client.New(client.Config{
+	config := client.Config{
 		Addresses: c.Addresses, Token: c.Token, Tenant: c.Tenant, TLS: c.TLS, GetTLS: c.GetTLS, Unary: c.Unary, Private: c.Private, Encoded: true,
 		Troubled: func(e *client.Error) {
 			c.notice.retrying(Readable(&client.Error{Message: e.Message}))
@@ -115,7 +126,11 @@ func (c *Cluster) Client() (*client.Client, error) {
 				c.unanswered(e.Attempts, strings.HasSuffix(e.Message, dial.StillConnecting))
 			}
 		},
-	})
+	}
+	if tokens := c.Tokens(); tokens.Changes() {
+		config.Token, config.GetToken = "", tokens.Reload
+	}
+	cl, err := client.New(config)
 	if err == nil {
 		c.own(cl)
 	}

@@ -17,6 +17,7 @@ import (
 	"writ/internal/base/dial"
 	"writ/internal/base/platform/socket"
 	"writ/internal/base/shardwalk"
+	"writ/internal/base/util/bearer"
 	"writ/internal/base/util/longlock"
 	"writ/internal/base/util/pause"
 	nodev1 "writ/proto/writ/node/v1"
@@ -386,7 +387,7 @@ type nodeConn struct {
 	*grpc.ClientConn
 	address string
 	monitor *dial.Monitor
-	token   string
+	tokens  *bearer.Source
 	index   int // the node's position in the cluster's list of endpoints
 }
 
@@ -402,26 +403,41 @@ func (c *Cluster) dial(at endpoint) (*nodeConn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("address %q: %w", at.address, err)
 	}
-	return &nodeConn{ClientConn: conn, address: at.address, monitor: monitor, token: c.Token}, nil
+	return &nodeConn{ClientConn: conn, address: at.address, monitor: monitor, tokens: c.Tokens()}, nil
 }
 
+// Invoke repeats a call once if the node refuses a token that has a replacement.
 func (n *nodeConn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
-	return n.explain(ctx, GuardPreviews(n.ClientConn).Invoke(n.authorize(ctx), method, req, reply, opts...))
+	for renewed := false; ; renewed = true {
+		token, err := n.tokens.Token(ctx)
+		if err != nil {
+			return err
+		}
+		err = GuardPreviews(n.ClientConn).Invoke(authorize(ctx, token), method, req, reply, opts...)
+		if renewed || status.Code(err) != codes.Unauthenticated || !n.tokens.Renewed(ctx, token) {
+			return n.explain(ctx, err)
+		}
+	}
 }
 
+// NewStream begins with the newest token, so that the stream has as much time as possible.
 func (n *nodeConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-	s, err := GuardPreviews(n.ClientConn).NewStream(n.authorize(ctx), desc, method, opts...)
+	token, err := n.tokens.Reload(ctx)
+	if err != nil {
+		return nil, err
+	}
+	s, err := GuardPreviews(n.ClientConn).NewStream(authorize(ctx, token), desc, method, opts...)
 	if err != nil {
 		return nil, n.explain(ctx, err)
 	}
 	return &stream{s, func(err error) error { return n.explain(ctx, err) }}, nil
 }
 
-func (n *nodeConn) authorize(ctx context.Context) context.Context {
-	if n.token == "" {
+func authorize(ctx context.Context, token string) context.Context {
+	if token == "" {
 		return ctx
 	}
-	return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+n.token)
+	return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token)
 }
 
 // explain makes the error of a call readable. If the call failed because the connection did, the result wraps

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
@@ -118,6 +119,8 @@ func (f *follower) follow(ctx context.Context, t *table) error {
 	}
 	f.status.set(t.at)
 	states := converter{t.kind.state, stored.Types{Types: f.types, History: t.kind.history, Kind: f.name}, t.at.layout.Columns}
+	tokens := f.cfg.Cluster.Tokens()
+	token := tokens.Latest()
 	streaming, end := context.WithCancel(ctx)
 	changes := openStream(streaming, f.conn(), f.name, t.at.cursor)
 	defer changes.wait()
@@ -127,6 +130,9 @@ func (f *follower) follow(ctx context.Context, t *table) error {
 		if err != nil && adminclient.ReasonOf(status.Convert(err)) == string(entity.Expired) {
 			f.log.Warn("the cluster has refused the cursor", slog.Any("error", err))
 			f.unusable = t.at.cursor
+			return nil
+		}
+		if status.Code(err) == codes.Unauthenticated && tokens.Renewed(ctx, token) {
 			return nil
 		}
 		if err != nil {
@@ -148,6 +154,9 @@ func (f *follower) follow(ctx context.Context, t *table) error {
 			if err := f.failures.note(obstacle, f.log, f.cfg); err != nil {
 				return err
 			}
+		}
+		if tokens.Latest() != token && (len(b.entities) > 0 || !b.complete.IsZero()) { // each stream must make progress
+			return nil
 		}
 		if t.isUnaltered() {
 			if blocked, err := t.stillBlocked(ctx); !blocked {

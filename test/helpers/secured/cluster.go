@@ -16,7 +16,8 @@ type Cluster struct {
 	*nodetest.Cluster
 	Credentials *Credentials
 
-	tb testing.TB
+	tb   testing.TB
+	size int
 }
 
 // Start is like [nodetest.Start], but secures the cluster if it has several nodes.
@@ -33,7 +34,7 @@ func (c *Credentials) Start(tb testing.TB, size int, kinds func() []entity.Defin
 		ClientToken: c.Token(Application), AuditToken: c.Token(Audit), DefinitionsToken: c.Token(Definitions),
 	}
 	changes = append(slices.Clip(changes), c.Configure)
-	return &Cluster{nodetest.StartWithCredentials(tb, access, size, kinds, changes...), c, tb}
+	return &Cluster{nodetest.StartWithCredentials(tb, access, size, kinds, changes...), c, tb, size}
 }
 
 // DefineSinks is like [nodetest.Cluster.DefineSinks]. A sink that names no tenants serves the application's.

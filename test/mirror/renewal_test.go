@@ -1,0 +1,59 @@
+//go:build unix
+
+package mirror
+
+import (
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	"writ/actors/account"
+	"writ/internal/base/util/wait"
+	"writ/internal/tools/process"
+	"writ/test/helpers/secured"
+	"writ/test/servers"
+)
+
+func TestTheMirrorAndAWatchFollowTheirTokenFile(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it starts PostgreSQL")
+	}
+	t.Parallel()
+	w := &world{T: t, db: servers.RestartablePostgres(t), credentials: secured.New(t, secured.Options{})}
+	w.credentials.Expect("reason=UNAUTHENTICATED")
+	cluster := w.credentials.Start(t, 1, account.Kinds)
+	w.at = cluster.Addresses("n1")
+	dir := t.TempDir()
+	issue := func(n int) {
+		token := "token" + strconv.Itoa(n)
+		cluster.AddToken(token, secured.Entry{Tenant: secured.Tenant, May: []secured.Role{secured.Read}})
+		w.must(os.WriteFile(filepath.Join(dir, "new"), []byte(token), 0o600))
+		w.must(os.Rename(filepath.Join(dir, "new"), filepath.Join(dir, "token")))
+	}
+	start := func(args ...string) (output func() string) {
+		env := []string{
+			childVariable + "=1", "WRIT_MIRROR_URL=" + w.db.URL, "WRIT_ADDR=" + w.at.GRPC,
+			"WRIT_CA=" + w.credentials.CA(), "WRIT_TOKEN_FILE=" + filepath.Join(dir, "token"),
+		}
+		log := filepath.Join(dir, args[0])
+		p, err := process.Start(process.Command{Args: append([]string{os.Args[0]}, args...), Env: env, Log: log})
+		w.must(err)
+		t.Cleanup(p.Kill)
+		return func() string { return process.Tail(log, 100) }
+	}
+	issue(0)
+	mirror, watch := start("mirror", "--kind", "account"), start("entities", "watch", "--kind", "account", "--existing")
+	for n := range 3 {
+		id := "saver" + strconv.Itoa(n)
+		w.must(w.send(secured.Tenant, "account/"+id+"/Deposit", "k", `{"amount_minor": 1, "currency": "EUR"}`))
+		w.await(strconv.Itoa(n+1), "SELECT count(*) FROM mirror.account")
+		wait.Until(t, "the watch prints "+id, func() bool { return strings.Contains(watch(), id) })
+		issue(n + 1)
+		cluster.RemoveTokens("token" + strconv.Itoa(n))
+	}
+	if strings.Contains(mirror(), "trying again") {
+		t.Errorf("the mirror has failed:\n%s", mirror())
+	}
+}
