@@ -25,6 +25,8 @@ import (
 	"writ/test/helpers/secured"
 )
 
+const studioSinks = `{"go-render": {}, "go-pay": {}, "python-render": {}, "python-pay": {}, "typescript-render": {}, "typescript-pay": {}}`
+
 // goStudio is the app of testdata/studio.py.
 func goStudio(vendor string) worker.App {
 	const studio entity.Name[*v1.Told] = "go"
@@ -91,8 +93,7 @@ func (s *shop) startStudios(vendor string) {
 		processtest.Start(t, process.Command{Args: []string{program, script}, Env: append(s.workerEnv(vendor), "no_proxy=*")})
 		s.writ("", "deploy", "--", program, script)
 	}
-	const sinks = `{"go-render": {}, "go-pay": {}, "python-render": {}, "python-pay": {}, "typescript-render": {}, "typescript-pay": {}}`
-	s.writ(s.credentials.Sinks(t, sinks), "sinks", "set", "-f", "-")
+	s.writ(s.credentials.Sinks(t, studioSinks), "sinks", "set", "-f", "-")
 }
 
 // operateBesideLongCalls restarts, kills, drains and splits a cluster while functions in all three languages run, and

@@ -38,6 +38,7 @@ from ._startup import (
 )
 from ._steps import ForeignCommand, ForeignQuery
 from ._tls import TlsFiles
+from ._token import TokenSource
 from ._worker import Worker
 
 S = TypeVar("S")
@@ -129,23 +130,30 @@ class App:
         return self._manifest(canonical_entries, proto_files(self.name, types))
 
     def run(
-        self, nodes: Sequence[str] = (), *, token: str | None = None, tls: ssl.SSLContext | TlsFiles | None = None
+        self,
+        nodes: Sequence[str] = (),
+        *,
+        token: str | Callable[[], str] | None = None,
+        token_file: str | os.PathLike[str] | None = None,
+        tls: ssl.SSLContext | TlsFiles | None = None,
     ) -> None:
         """Runs the handlers for a cluster until SIGTERM or Ctrl-C. Call it in the main thread.
 
-        The defaults are in the environment variables WRIT_URL, WRIT_TOKEN and WRIT_CA.
+        token and token_file are as for Client. The worker passes a new token to the nodes without reconnecting.
+        The defaults are in the environment variables WRIT_URL, WRIT_WORKER_TOKEN_FILE or else WRIT_TOKEN, and WRIT_CA.
         """
         if _PARENT_MAIN in _importing():
             return
         self._check_functions()
         if not self._write_manifest():
-            self._worker(nodes, token, tls)._run()
+            self._worker(nodes, _worker_tokens(token, token_file), tls)._run()
 
     def start(
         self,
         nodes: Sequence[str] = (),
         *,
-        token: str | None = None,
+        token: str | Callable[[], str] | None = None,
+        token_file: str | os.PathLike[str] | None = None,
         tls: ssl.SSLContext | TlsFiles | None = None,
         loop: asyncio.AbstractEventLoop | None = None,
     ) -> Worker:
@@ -155,7 +163,7 @@ class App:
         worker with stop_async or "async with". By default, they run on a loop of the library.
         """
         self._check_functions()
-        worker = self._worker(nodes, token, tls, loop)
+        worker = self._worker(nodes, _worker_tokens(token, token_file), tls, loop)
         # Another module may mean to start a worker in each process, as in those of a web server.
         if _importing()[:1] != [_PARENT_MAIN] and not self._write_manifest():
             worker._start()
@@ -192,7 +200,7 @@ class App:
     def _worker(
         self,
         nodes: Sequence[str],
-        token: str | None,
+        tokens: TokenSource,
         tls: ssl.SSLContext | TlsFiles | None,
         loop: asyncio.AbstractEventLoop | None = None,
     ) -> Worker:
@@ -200,7 +208,7 @@ class App:
         if tls is None and os.environ.get("WRIT_CA"):
             tls = TlsFiles(os.environ["WRIT_CA"])
         nodes = nodes or os.environ.get("WRIT_URL") or ["http://localhost:7401"]
-        cluster = Cluster(nodes, token or os.environ.get("WRIT_TOKEN"), None, tls)
+        cluster = Cluster(nodes, tokens, None, tls)
         functions = {(name, *key): f for name, kind in self._kinds.items() for key, f in kind._functions.items()}
         limits = Limits({name: function.limit for name, function in functions.items() if function.limit})
         run_call = functools.partial(self._run_call, loop=loop)
@@ -287,3 +295,11 @@ def _importing() -> list[str]:
     """Returns the modules whose top-level code is running, innermost first."""
     frames = (frame for frame, _ in traceback.walk_stack(inspect.currentframe()))
     return [frame.f_globals.get("__name__", "") for frame in frames if frame.f_code.co_name == "<module>"]
+
+
+def _worker_tokens(token: str | Callable[[], str] | None, file: str | os.PathLike[str] | None) -> TokenSource:
+    """Ignores WRIT_TOKEN_FILE, which is for the command line and often names an administrator's token."""
+    if token or file:
+        return TokenSource(token, file)
+    file = os.environ.get("WRIT_WORKER_TOKEN_FILE")
+    return TokenSource(None if file else os.environ.get("WRIT_TOKEN"), file)

@@ -1,6 +1,7 @@
 """The client for asyncio."""
 
 import asyncio
+import os
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import closing
@@ -16,6 +17,7 @@ from ._results import Changes, Entity, JournalEntry, JournalPage, KeyOutcome, Ou
 from ._retry import MAX_SILENCE, Call, Cluster, Request, Response, TransportError
 from ._streams import Connection, Pools, within
 from ._tls import TlsFiles
+from ._token import TokenSource
 
 S = TypeVar("S")
 C = TypeVar("C")
@@ -34,13 +36,14 @@ class AsyncClient:
         self,
         nodes: Sequence[str],
         *,
-        token: str | None = None,
+        token: str | Callable[[], str] | None = None,
+        token_file: str | os.PathLike[str] | None = None,
         tenant: str | None = None,
         tls: ssl.SSLContext | TlsFiles | None = None,
         timeout: float = 60,
         traceparent: Callable[[], str | None] | None = None,
     ) -> None:
-        self._cluster = Cluster(nodes, token, tenant, tls, traceparent)
+        self._cluster = Cluster(nodes, TokenSource(token, token_file), tenant, tls, traceparent)
         self._timeout = timeout
         self._pools = Pools()
 
@@ -207,14 +210,16 @@ class AsyncClient:
         openings: dial.Openings[Connection] = dial.Openings()
         with closing(openings):
             while True:
+                await _sleep(watch.authorize())
                 node, limit = watch.call.begin()
                 try:
                     with closing(await Connection.open(openings, watch.call, node, limit)) as connection:
                         await within(MAX_SILENCE, connection.send(watch.call))
                         while isinstance(event := await _next_event(connection, watch), Changes):
                             yield event
-                            watch.advance(event)
-                    pauses = watch.call.refused(event)
+                            if not watch.advance(event):
+                                break
+                    pauses = watch.call.refused(event) if isinstance(event, Response) else iter(())
                 except TransportError as error:
                     pauses = watch.call.failed(error)
                 await _sleep(pauses)
@@ -227,6 +232,7 @@ class AsyncClient:
         openings: dial.Openings[Connection] = dial.Openings()
         with closing(openings):
             while True:
+                await _sleep(call.authorize())
                 try:
                     response = await self._attempt(call, openings)
                 except TransportError as error:

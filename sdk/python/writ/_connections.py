@@ -11,11 +11,14 @@ from urllib.parse import urlsplit
 from ._calls import Calls
 from ._link import Frame, Link, encode_frame
 from ._retry import Cluster, Node, log
+from ._token import authorization
 
 # These limit the search for nodes behind a load balancer: its longest pause, and the connections of one round.
 _MAX_SEARCH_PAUSE, _MAX_SEARCH_DIALS = 8, 8
 # A stopping worker tries for this long to deliver its results while it has no node.
 _STOP_TIME = 40.0
+# A new connection waits this long for the first result of a token function.
+_TOKEN_TIME = 1.0
 _TICK = 0.1
 
 
@@ -93,6 +96,7 @@ class Connections:
                     return
             try:
                 if id not in self._views and self._needs_nodes():
+                    self._await_token()
                     with closing(_connect(node, origin)) as link:
                         first = self._greet(link)
                         id, pause, reported = first.get("node", ""), 0.05, ""
@@ -130,9 +134,17 @@ class Connections:
         with suppress(OSError, ValueError), closing(Link(node, node.host)) as link:  # _keep reports the missing node
             self._serve_once(node, link, self._greet(link))
 
+    def _await_token(self) -> None:
+        tokens = self._cluster.tokens
+        for pause in tokens.refresh(time.monotonic() + _TOKEN_TIME):
+            time.sleep(pause)
+        if tokens.missing:
+            raise ConnectionError(tokens.absence())
+
     def _greet(self, link: Link) -> Frame:
-        link.takes_calls = not self.stopped()
-        link.upgrade(self._query + ("" if link.takes_calls else "&leaving=1"), self._cluster.headers)
+        link.takes_calls, link.token = not self.stopped(), self._cluster.tokens.latest()
+        headers = self._cluster.headers | authorization(link.token)
+        link.upgrade(self._query + ("" if link.takes_calls else "&leaving=1"), headers)
         return link.receive()
 
     def _serve_once(self, node: Node, link: Link, first: Frame) -> None:
@@ -145,7 +157,7 @@ class Connections:
                 if duplicate:
                     link.signal("leave")
                 else:
-                    self._start_reports(link, first.get("reports", False))
+                    self._start_reports(link, first.get("reports", False), first.get("renewals", False))
                 self._serve(node, link, first, None if duplicate else id)
         finally:
             self._calls.detach(link)
@@ -153,14 +165,15 @@ class Connections:
                 with self._lock:
                     del self._views[id]
 
-    def _start_reports(self, link: Link, reads_room: bool) -> None:
-        """Tells a node of the free places and of a stop, now and at each change. A slow node delays no other."""
-        sent: dict[object, Mapping[str, object]] = {}  # by type
+    def _start_reports(self, link: Link, reads_room: bool, renews: bool) -> None:
+        """Tells a node of the free places, a stop and a new token, at each change. A slow node delays no other."""
+        sent: dict[object, Mapping[str, object]] = {"renew": {"type": "renew", "token": link.token}}  # by type
 
         def report() -> None:
             room = self._calls.limits.frame(link) if reads_room else None
             leave = {"type": "leave", "stay": self._needs_nodes()} if self.stopped() else None
-            for frame in (room, leave):
+            renew = {"type": "renew", "token": self._cluster.tokens.latest()} if renews else None
+            for frame in (room, leave, renew):
                 if frame and sent.get(frame["type"]) != frame:
                     link.send(encode_frame(frame))
                     sent[frame["type"]] = frame
@@ -177,7 +190,7 @@ class Connections:
 
     def _serve(self, node: Node, link: Link, frame: Frame, id: str | None) -> None:
         """Answers a node's frames. id is None for a second connection to the same node."""
-        idle, reports = 0, frame.get("reports", False)
+        idle, refusal, reports = 0, "", frame.get("reports", False)
         name, takeovers = frame.get("node", ""), frame.get("takeovers", False)
 
         def status() -> dict[str, object]:
@@ -196,6 +209,9 @@ class Connections:
                     link.send(encode_frame({"type": "pong", "status": status() | {"orphans": orphans}}))
                 else:
                     link.signal("pong")
+                if frame.get("reason", "") not in ("", refusal):
+                    log.warning("writ: %s does not accept the new token yet: %s", node.url, frame["reason"])
+                refusal = frame.get("reason", "")
                 idle = 0 if frame.get("current") else idle + 1
                 if idle == 2 and not self.quiet and not self.stopped():
                     log.warning(

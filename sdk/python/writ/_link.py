@@ -39,6 +39,7 @@ class Frame(TypedDict, total=False):
     done: list[int]
     takeovers: bool
     reports: bool
+    renewals: bool
     forget: bool
     announce: bool
     may_skip: bool
@@ -150,6 +151,7 @@ class Link:
     def __init__(self, node: Node, server_name: str) -> None:
         self._node, self.server_name = node, server_name
         self.takes_calls = True  # false if the worker was stopping when it connected
+        self.token = ""  # the one with which the worker has connected
         self.closed = False
         self.report_due = threading.Event()  # wakes the thread that reports the worker's state
         self._socket, self._peer = _connect(node, server_name)

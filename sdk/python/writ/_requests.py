@@ -3,6 +3,7 @@
 import dataclasses
 import json
 import uuid
+from collections.abc import Iterator
 from datetime import datetime, timezone
 from typing import Literal, TypeVar, cast
 from urllib.parse import quote, urlencode
@@ -185,10 +186,16 @@ class Watch:
         self._cluster, self._timeout = cluster, timeout
         self._kind, self._id, self._existing = kind, id, existing
         self.call = self._call_from(cursor)
+        self._batches = 0  # of the current connection
 
     def _call_from(self, cursor: str | None) -> Call[Changes]:
         path = _path(self._kind, suffix=":watch", id=self._id, cursor=cursor, existing=self._existing and not cursor)
         return Call(self._cluster, Request("GET", path, _changes), self._timeout)
+
+    def authorize(self) -> Iterator[float]:
+        """Yields pauses until the next connection has its bearer token."""
+        self._batches = 0
+        return self.call.authorize()
 
     def on_line(self, line: bytes) -> Changes | Response | None:
         """Parses a line of server-sent events. A Response is the error that ends the stream."""
@@ -201,6 +208,14 @@ class Watch:
         result = self.call.result(Response(200, None, data))
         return result[0] if result else Response(200, None, b"")
 
-    def advance(self, changes: Changes) -> None:
-        """Records that the caller has handled a batch, and restarts the timeout."""
+    def advance(self, changes: Changes) -> bool:
+        """Records that the caller has handled a batch, and restarts the timeout.
+
+        It returns False if a new token should replace the connection. That waits for more than the first, empty batch,
+        so that frequent renewals cannot starve a slow caller.
+        """
+        token = self.call.token
         self.call = self._call_from(changes.cursor)
+        self.call.token = token
+        self._batches += 1
+        return self._batches == 1 or self._cluster.tokens.latest() == token

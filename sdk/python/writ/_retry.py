@@ -15,6 +15,7 @@ from ._budget import RetryBudget
 from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritError
 from ._json import Json
 from ._tls import TlsFiles
+from ._token import TokenSource, authorization
 from ._tracing import current_traceparent
 
 T = TypeVar("T")
@@ -58,7 +59,7 @@ class Cluster:
     def __init__(
         self,
         urls: Sequence[str],
-        token: str | None,
+        tokens: TokenSource,
         tenant: str | None,
         tls: ssl.SSLContext | TlsFiles | None,
         traceparent: Callable[[], str | None] | None = None,
@@ -73,8 +74,7 @@ class Cluster:
         self.preferred = random.randrange(len(self.nodes))
         self.budget, self.outcome_budget = RetryBudget(), RetryBudget()
         self.headers = {"Content-Type": "application/json"}
-        if token:
-            self.headers["Authorization"] = "Bearer " + printable("the token", token.strip())
+        self.tokens = tokens
         if tenant is not None:
             self.headers["Writ-Tenant"] = quote(printable("the tenant", tenant, ascii_only=False), safe="")
 
@@ -143,6 +143,11 @@ def _problem(body: Body) -> tuple[str, str, dict[str, str]]:
     return str(body.get("reason", "")), str(body.get("detail", "")), details
 
 
+def _refuses_token(status: int, body: Body | None) -> bool:
+    """Reports whether a node, or a proxy before it, has not accepted a token. A stream's end has only the reason."""
+    return status == 401 or body is not None and body.get("reason") == "UNAUTHENTICATED" and not body.get("rejected")
+
+
 def integer(body: Body, name: str) -> int:
     value = body.get(name)
     return value if isinstance(value, int) else 0
@@ -166,6 +171,9 @@ class Call(Generic[T]):
         self.headers = {**cluster.headers, **request.headers}
         self.needs_new_connection = False
         """Set once an attempt has got no answer, because the idle connections may have met the same fate."""
+        self.token = ""
+        """The bearer token of the current attempt."""
+        self._renewed = False  # set if that replaces one for which the previous attempt was refused
         self._cluster = cluster
         self._index = cluster.preferred
         self._deadline = time.monotonic() + timeout
@@ -179,6 +187,16 @@ class Call(Generic[T]):
         self._untrusted: set[int] = set()
         if traceparent := cluster.traceparent():
             self.headers["traceparent"] = printable("the traceparent", traceparent)
+
+    def authorize(self) -> Iterator[float]:
+        """Yields pauses until the next attempt has its bearer token."""
+        tokens = self._cluster.tokens
+        yield from tokens.refresh(self._deadline)
+        while tokens.missing:
+            yield from self._retry(("NOT_EXECUTED", tokens.absence(), {}), True)
+            yield from tokens.refresh(self._deadline)
+        self.token = tokens.value
+        self.headers.update(authorization(self.token))
 
     def begin(self) -> tuple[Node, float]:
         """Returns the node and the time limit of the next attempt."""
@@ -228,7 +246,16 @@ class Call(Generic[T]):
         self._answered()
 
     def refused(self, response: Response) -> Iterator[float]:
-        body = parse_object(response.body)
+        body, tokens = parse_object(response.body), self._cluster.tokens
+        # Never renew twice in a row, because a function may return another bad token each time.
+        renews = _refuses_token(response.status, body) and not self._renewed
+        if renews:
+            yield from tokens.reload(self.token, self._deadline)
+        self._renewed = renews and tokens.value != self.token and time.monotonic() + LAST_ATTEMPT < self._deadline
+        if not self._renewed:
+            yield from self._handle_refusal(response, body)
+
+    def _handle_refusal(self, response: Response, body: Body | None) -> Iterator[float]:
         if body is None or not body.get("reason") or body.get("executed") not in ("no", "unknown"):
             # A proxy may have passed the request on before it failed.
             self._in_doubt = True

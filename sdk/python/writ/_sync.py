@@ -18,6 +18,7 @@ from ._kind import Command, Kind, Query
 from ._results import Changes, Entity, JournalEntry, JournalPage, KeyOutcome, Outcome, Reply, Selection
 from ._retry import MAX_IDLE, MAX_SILENCE, Call, Cluster, Node, Request, Response, TransportError
 from ._tls import TlsFiles, context_of
+from ._token import TokenSource
 
 S = TypeVar("S")
 C = TypeVar("C")
@@ -33,19 +34,25 @@ class Client:
     tls verifies https nodes; the default trusts the system's authorities. timeout is the number of
     seconds for which a call is retried. traceparent returns the caller's current W3C trace context; the
     default asks OpenTelemetry, if the program uses it.
+
+    token is the bearer token, or a function that returns the current one. token_file names a file that holds it. A
+    client that is in use loads it again every second, and at once if a node refuses it. It keeps the last good token
+    if that fails. The function runs in a thread of its own, one call at a time. It should cache its token, replace it
+    before it expires, and have a timeout.
     """
 
     def __init__(
         self,
         nodes: Sequence[str],
         *,
-        token: str | None = None,
+        token: str | Callable[[], str] | None = None,
+        token_file: str | os.PathLike[str] | None = None,
         tenant: str | None = None,
         tls: ssl.SSLContext | TlsFiles | None = None,
         timeout: float = 60,
         traceparent: Callable[[], str | None] | None = None,
     ) -> None:
-        self._cluster = Cluster(nodes, token, tenant, tls, traceparent)
+        self._cluster = Cluster(nodes, TokenSource(token, token_file), tenant, tls, traceparent)
         self._timeout = timeout
         self._pool = _Pool()
 
@@ -215,10 +222,11 @@ class Client:
         openings: dial.Openings[_Connection] = dial.Openings()
         with closing(openings):
             while True:
+                _sleep(watch.authorize())
                 try:
                     with closing(_open(openings, watch.call, *watch.call.begin())) as connection:
                         end = yield from _follow(_send(connection, watch.call, MAX_SILENCE), watch)
-                    pauses = watch.call.refused(end)
+                    pauses = watch.call.refused(end) if end else iter(())
                 except TransportError as error:
                     pauses = watch.call.failed(error)
                 _sleep(pauses)
@@ -231,6 +239,7 @@ class Client:
         openings: dial.Openings[_Connection] = dial.Openings()
         with closing(openings):
             while True:
+                _sleep(call.authorize())
                 try:
                     response = self._attempt(call, openings)
                 except TransportError as error:
@@ -369,8 +378,8 @@ def _read(response: http.client.HTTPResponse) -> Response:
         raise TransportError(error, sent=True) from error
 
 
-def _follow(response: http.client.HTTPResponse, watch: requests.Watch) -> Generator[Changes, None, Response]:
-    """Yields the batches of one connection, and returns the error that ends it."""
+def _follow(response: http.client.HTTPResponse, watch: requests.Watch) -> Generator[Changes, None, Response | None]:
+    """Yields the batches of one connection, and returns the error that ends it, or None if it has an outdated token."""
     with response:
         if response.status != 200:
             return _read(response)
@@ -381,7 +390,8 @@ def _follow(response: http.client.HTTPResponse, watch: requests.Watch) -> Genera
                     return event
                 if event:
                     yield event
-                    watch.advance(event)
+                    if not watch.advance(event):
+                        return None
         except _IO_ERRORS as error:
             raise TransportError(error, sent=True) from error
     raise TransportError(EOFError("the stream has ended"), sent=True)

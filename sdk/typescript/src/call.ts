@@ -3,6 +3,7 @@ import { Cluster, printable } from "./cluster.js";
 import { withOwnConnection } from "./dispatchers.js";
 import { NotExecutedError, OutcomeUnknownError, type Problem, RejectedError, WritError } from "./errors.js";
 import { type JsonObject, isObject, parseObject } from "./json.js";
+import { authorization } from "./token.js";
 import type { CallOptions } from "./types.js";
 
 const RETRIED = new Set(["NOT_EXECUTED", "OVERLOADED", "NOT_YET", "OUTCOME_UNKNOWN", "IN_FLIGHT"]);
@@ -69,6 +70,10 @@ export class Attempt {
 /** The attempts of one request. After a failure, its methods wait for the next attempt or throw the final error. */
 export class Call {
   attempts = 0;
+  /** The bearer token of the current attempt. */
+  token = "";
+  /** Set if that replaces one for which the previous attempt was refused. */
+  private renewed = false;
   private index: number;
   private readonly deadline: number;
   private attemptMs = MIN_ATTEMPT_MS;
@@ -94,6 +99,7 @@ export class Call {
   /** Repeats the request until a response has status 200 and the field expected. */
   async run(expected: string): Promise<JsonObject> {
     for (;;) {
+      if (this.cluster.tokens.due) await this.awaitToken();
       const attempt = this.begin();
       let response: Response, text: string;
       try {
@@ -115,9 +121,21 @@ export class Call {
     }
   }
 
+  /** Waits until the next attempt has an up-to-date bearer token. */
+  async awaitToken(): Promise<void> {
+    const { tokens } = this.cluster, { signal } = this.options;
+    for (;;) {
+      await tokens.refresh(this.deadline - performance.now(), signal);
+      if (!tokens.absence || signal?.aborted) return;
+      await this.retry({ reason: "NOT_EXECUTED", detail: tokens.absence }, true);
+    }
+  }
+
   begin(): Attempt {
     if (this.options.signal?.aborted) throw this.finalError({ reason: "", detail: "the call was aborted" });
     this.attempts++;
+    this.token = this.cluster.tokens.value;
+    Object.assign(this.headers, authorization(this.token));
     this.attemptBegan = performance.now();
     return new Attempt(this.options.signal);
   }
@@ -151,7 +169,13 @@ export class Call {
   }
 
   /** Handles a response that is not a success. */
-  refused(status: number, body?: JsonObject, retryAfter?: string | null): Promise<void> {
+  async refused(status: number, body?: JsonObject, retryAfter?: string | null): Promise<void> {
+    // A proxy says only the status, and a stream's end only the reason. Never renew twice in a row, because a function
+    // may return another bad token each time.
+    const renews = (status === 401 || (body?.reason === "UNAUTHENTICATED" && !body.rejected)) && !this.renewed;
+    const timeLeft = () => this.deadline - performance.now();
+    this.renewed = renews && (await this.cluster.tokens.renewed(this.token, timeLeft(), this.options.signal)) && timeLeft() > LAST_ATTEMPT_MS;
+    if (this.renewed) return;
     if (String(body?.detail).startsWith('parameter "encoding"')) {
       return this.retry({ reason: "NOT_EXECUTED", detail: `${this.node()} is of version 0.4.0: upgrade the nodes before the library` }, true);
     }

@@ -161,8 +161,10 @@ export class Client {
       return new Call(this.cluster, { method: "GET", path, typed }, options);
     };
     for (let call = callFrom(options.cursor); !options.signal?.aborted; ) {
-      const attempt = call.begin();
-      let status = 0;
+      if (this.cluster.tokens.due) await call.awaitToken();
+      if (options.signal?.aborted) return;
+      const attempt = call.begin(), { token } = call;
+      let status = 0, batches = 0, outdated = false;
       let problem: JsonObject | undefined;
       try {
         const response = await attempt.within(MAX_SILENCE_MS, call.send(attempt));
@@ -178,7 +180,10 @@ export class Client {
             }
             call.succeeded();
             yield { entities: call.decode(() => entitiesOf(name, batch, convert)), cursor: batch.cursor, caughtUp: batch.caught_up === true };
-            call = callFrom(batch.cursor);
+            call = Object.assign(callFrom(batch.cursor), { token });
+            // A new token waits for more than the first, empty batch, so that frequent renewals cannot starve a slow caller.
+            outdated = ++batches > 1 && this.cluster.tokens.latest() !== token;
+            if (outdated) break;
           }
         }
       } catch (error) {
@@ -188,7 +193,7 @@ export class Client {
       } finally {
         attempt.end();
       }
-      await call.refused(status, problem);
+      if (!outdated) await call.refused(status, problem);
     }
   }
 

@@ -1,5 +1,6 @@
 import { RetryBudget } from "./budget.js";
 import { fetchWith } from "./tls.js";
+import { TokenSource } from "./token.js";
 import { currentTraceparent } from "./tracing.js";
 import type { ClientOptions } from "./types.js";
 
@@ -7,6 +8,7 @@ import type { ClientOptions } from "./types.js";
 export class Cluster {
   readonly nodes: string[];
   readonly headers: Record<string, string> = { "Content-Type": "application/json" };
+  readonly tokens: TokenSource;
   readonly budget = new RetryBudget();
   readonly outcomeBudget = new RetryBudget();
   readonly timeoutMs: number;
@@ -15,7 +17,7 @@ export class Cluster {
   preferred: number;
   readonly traceparent: ClientOptions["traceparent"];
 
-  constructor({ nodes, token, tenant, timeoutMs, traceparent, tls, fetch: ownFetch }: ClientOptions) {
+  constructor({ nodes, token, tokenFile, tenant, timeoutMs, traceparent, tls, fetch: ownFetch }: ClientOptions) {
     this.traceparent = traceparent ?? currentTraceparent;
     if (!Array.isArray(nodes) || nodes.length === 0) {
       throw new TypeError("nodes must list the URL of at least one node, such as http://127.0.0.1:7401");
@@ -28,7 +30,7 @@ export class Cluster {
     }
     if (tls && this.nodes.some((url) => url.startsWith("http:"))) throw new TypeError("a node's URL would not use TLS: write https://");
     if (tls && ownFetch) throw new TypeError("tls has no effect on your own fetch: give only one of them");
-    if (token) this.headers.Authorization = `Bearer ${printable("the token", token.trim())}`;
+    this.tokens = new TokenSource({ token, tokenFile });
     if (tenant === "") throw new TypeError("the tenant is empty: name one, or leave it out for the token's own");
     if (tenant !== undefined) this.headers["Writ-Tenant"] = encodeURIComponent(tenant);
     this.timeoutMs = timeoutMs ?? 60_000;

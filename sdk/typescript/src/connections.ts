@@ -5,6 +5,7 @@ import { dial, hedge, suspect } from "./dial.js";
 import { parseObject } from "./json.js";
 import { type Frame, Link, encodeFrame } from "./link.js";
 import { load, sleep, type TlsOptions } from "./node.js";
+import { authorization } from "./token.js";
 
 const CONNECT_PATIENCE_MS = 5000;
 const MAX_SILENCE_MS = 15_000, CATCH_UP_MS = 100;
@@ -12,6 +13,8 @@ const MAX_SILENCE_MS = 15_000, CATCH_UP_MS = 100;
 const MAX_SEARCH_PAUSE_MS = 8000, MAX_SEARCH_DIALS = 8;
 // A stopping worker tries for this long to deliver its results while it has no node.
 const STOP_MS = 40_000;
+// A new connection waits this long for the first result of a token function.
+const TOKEN_MS = 1000;
 const TICK_MS = 100;
 
 /** A node's connection, and what its latest ping has said. nodes maps URLs to ids. */
@@ -104,9 +107,9 @@ export class Connections {
   }
 
   /** Connects to a node that was learned of through the configured address seed. */
-  private async connect(url: string, seed: string, leaving: boolean): Promise<Link> {
+  private async connect(url: string, seed: string, leaving: boolean, token: string): Promise<Link> {
     const http = await load(url.startsWith("https:") ? "https" : "http"), tls = url.startsWith("https:") ? await load("tls") : undefined;
-    const headers = { ...this.cluster.headers, Connection: "Upgrade", Upgrade: "writ-worker/1" };
+    const headers = { ...this.cluster.headers, ...authorization(token), Connection: "Upgrade", Upgrade: "writ-worker/1" };
     // Nodes behind a load balancer often have a certificate only for its name.
     const identity = tls && {
       checkServerIdentity: (host: string, certificate: object) => tls.checkServerIdentity(host, certificate) && tls.checkServerIdentity(new URL(seed).hostname, certificate),
@@ -140,13 +143,21 @@ export class Connections {
   }
 
   private async serve(url: string, seed: string, greeted: (ping: Frame) => void): Promise<void> {
-    const takesCalls = !this.stopping, link = await this.connect(url, seed, !takesCalls);
-    let id = "", takeovers = false, reports = false;
+    const { tokens } = this.cluster;
+    if (tokens.due) await tokens.refresh(TOKEN_MS);
+    if (tokens.absence) throw new Error(tokens.absence);
+    let token = tokens.value;
+    const takesCalls = !this.stopping, link = await this.connect(url, seed, !takesCalls, token);
+    let id = "", takeovers = false, reports = false, renewals = false, refusal = "";
     const status = () => this.calls.status(link, id, this.missing() === 0);
     const report = () => {
       if (!id) return;
       const room = reports && this.calls.limits.frame(link);
       if (room) link.report(room);
+      if (renewals && tokens.latest() !== token) {
+        token = tokens.value;
+        link.send(encodeFrame({ type: "renew", token }));
+      }
       if (this.views.get(id)?.link !== link) link.report({ type: "leave" });
       else if (this.stopping) link.report({ type: "leave", stay: this.needsNodes() });
     };
@@ -159,6 +170,9 @@ export class Connections {
         if (frame.type === "ping") {
           takeovers = frame.takeovers === true;
           reports = frame.reports === true;
+          renewals = frame.renewals === true;
+          if (frame.reason && frame.reason !== refusal) console.error(`writ: ${url} does not accept the new token yet: ${frame.reason}`);
+          refusal = frame.reason ?? "";
           const first = !id;
           id = frame.node ?? "";
           if (first) greeted(frame);

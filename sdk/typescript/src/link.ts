@@ -15,6 +15,7 @@ export interface Frame {
   done?: number[];
   takeovers?: boolean;
   reports?: boolean;
+  renewals?: boolean;
   forget?: boolean;
   announce?: boolean;
   may_skip?: boolean;

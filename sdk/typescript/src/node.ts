@@ -104,8 +104,12 @@ export interface Modules {
   fs: {
     readFileSync(path: string, encoding: "utf8"): string;
     writeFileSync(path: string, text: string): void;
-    statSync(path: string): { ino: number; size: number; mtimeMs: number; ctimeMs: number };
+    statSync(path: string): { ino: number; size: number; mtimeMs: number; ctimeMs: number; isFile(): boolean };
+    openSync(path: string, flags: "r"): number;
+    readSync(file: number, into: Uint8Array, offset: number, length: number, position: null): number;
+    closeSync(file: number): void;
   };
+  path: { resolve(path: string): string };
   os: { hostname(): string };
   inspector: { url(): string | undefined };
   v8: PromiseHooks;

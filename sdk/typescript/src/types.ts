@@ -1,11 +1,21 @@
 import type { OutcomeUnknownError, RejectedError } from "./errors.js";
 import type { TlsFiles } from "./tls.js";
 
+/**
+ * The bearer token of a client or a worker. While they are in use, they call the function or read the file every second,
+ * and a client also when a node refuses its token. They keep the last good token if that fails.
+ */
+export interface TokenOptions {
+  /** The token, or a function that returns the current one. It should cache its token, replace it before it expires, and have a timeout. */
+  token?: string | (() => string | Promise<string>) | undefined;
+  /** The path of a file that holds the token, in place of token. */
+  tokenFile?: string | undefined;
+}
+
 /** How a client reaches the cluster. */
-export interface ClientOptions {
+export interface ClientOptions extends TokenOptions {
   /** The URLs of the nodes' HTTP APIs, such as http://127.0.0.1:7401. */
   nodes: readonly string[];
-  token?: string | undefined;
   /** Acts for this tenant instead of the token's own. */
   tenant?: string | undefined;
   /** How long a call is retried. Default: 60,000. */

@@ -9,15 +9,14 @@ import { loadPromiseHooks } from "./mistakes.js";
 import { type Server, load, process, sleep } from "./node.js";
 import type { Host, RawCall, Result, Task } from "./protocol.js";
 import { type TlsFiles, followFiles } from "./tls.js";
+import type { TokenOptions } from "./types.js";
 import { VERSION } from "./version.js";
 import { Watchdog } from "./watchdog.js";
 
-/** How a worker reaches the cluster. */
-export interface WorkerOptions {
+/** How a worker reaches the cluster. The default token is in the file WRIT_WORKER_TOKEN_FILE, or else in WRIT_TOKEN. */
+export interface WorkerOptions extends TokenOptions {
   /** The URLs of some nodes' HTTP APIs, or of their load balancer. Default: WRIT_URL, or http://127.0.0.1:7401. */
   nodes?: readonly string[] | undefined;
-  /** Default: WRIT_TOKEN. */
-  token?: string | undefined;
   /** Certificate files, which the worker follows. Default for their ca: WRIT_CA. */
   tls?: TlsFiles | undefined;
   /** The PEM text of a private authority, in place of tls. */
@@ -58,12 +57,13 @@ export class Worker {
 
   /** Only the library uses this. */
   static async start(app: string, manifests: Manifests, runTask: RunTask, runCall: RunCall, limits: Limits, options: WorkerOptions, strict = false): Promise<Worker> {
-    const { WRIT_PRINT_MANIFEST, WRIT_URL, WRIT_TOKEN, WRIT_CA, WRIT_READY_ADDR } = process.env, worker = new Worker(runTask);
+    const { WRIT_PRINT_MANIFEST, WRIT_URL, WRIT_CA, WRIT_READY_ADDR } = process.env, worker = new Worker(runTask);
     if (WRIT_PRINT_MANIFEST) {
       await writeManifest(manifests.current);
       return worker;
     }
-    const cluster = new Cluster({ nodes: options.nodes ?? (WRIT_URL || "http://127.0.0.1:7401").split(","), token: options.token ?? WRIT_TOKEN });
+    const cluster = new Cluster({ nodes: options.nodes ?? (WRIT_URL || "http://127.0.0.1:7401").split(","), ...tokenOptions(options) });
+    await cluster.tokens.refresh(0);
     if (options.tls && options.ca !== undefined) throw new TypeError("give only one of tls and ca");
     const ca = options.ca ?? options.tls?.ca ?? WRIT_CA, hasFiles = options.tls || (ca && !options.ca);
     const tls = hasFiles ? await followFiles({ ...options.tls, ca }) : () => ({ ca: options.ca });
@@ -159,6 +159,13 @@ export class Worker {
       this.watchdog.limitHandlers(0);
     }
   }
+}
+
+/** Ignores WRIT_TOKEN_FILE, which is for the command line and often names an administrator's token. */
+function tokenOptions({ token, tokenFile }: TokenOptions): TokenOptions {
+  const { WRIT_WORKER_TOKEN_FILE, WRIT_TOKEN } = process.env;
+  if (tokenFile || (token ?? undefined) !== undefined) return { token, tokenFile };
+  return WRIT_WORKER_TOKEN_FILE ? { tokenFile: WRIT_WORKER_TOKEN_FILE } : { token: WRIT_TOKEN };
 }
 
 async function writeManifest(manifest: string): Promise<void> {

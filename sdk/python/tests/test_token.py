@@ -1,0 +1,98 @@
+"""Tests how a client loads and replaces its token, against a server that accepts only some."""
+
+import asyncio
+import itertools
+import json
+import os
+import tempfile
+import threading
+import unittest
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from unittest import mock
+
+import writ
+from writ import _app, _token
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        token = self.headers.get("Authorization", "").removeprefix("Bearer ")
+        self.server.seen.append(token)
+        refusal = {"reason": "UNAUTHENTICATED", "executed": "no"}
+        self.send_response_only(200 if token in self.server.valid else 401)
+        self.end_headers()
+        self.wfile.write(json.dumps({"count": 1} if token in self.server.valid else refusal).encode())
+
+
+class TokenTest(unittest.TestCase):
+    def setUp(self):
+        directory = tempfile.TemporaryDirectory()
+        self.addCleanup(directory.cleanup)
+        self.file = Path(directory.name, "token")
+        self.server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        self.server.seen, self.server.valid = [], {"first"}
+        threading.Thread(target=self.server.serve_forever, args=(0.01,), daemon=True).start()
+        self.addCleanup(self.server.server_close)
+        self.addCleanup(self.server.shutdown)
+        self.nodes = [f"http://127.0.0.1:{self.server.server_port}"]
+
+    @mock.patch.object(_token, "_INTERVAL", 3600)
+    def test_a_refused_token_is_replaced_at_once(self):
+        self.file.write_bytes(b"\xef\xbb\xbffirst\r\n")
+        blocking = writ.Client(self.nodes, token_file=self.file)
+        concurrent = writ.AsyncClient(self.nodes, token=lambda: self.file.read_text("utf-8-sig"))
+        for token in ("first", "x" * (16 << 10)):
+            self.file.write_text(token)
+            self.server.valid = {token}
+            self.assertEqual((blocking.count("k"), asyncio.run(concurrent.count("k"))), (1, 1))
+        self.assertEqual([len(token) for token in self.server.seen], [5, 5, 5, 16 << 10, 5, 16 << 10])
+
+    def test_new_bad_tokens_are_tried_once(self):
+        numbers = itertools.count()
+        with self.assertRaises(writ.WritError) as caught:
+            writ.Client(self.nodes, token=lambda: f"bad{next(numbers)}").count("k")
+        self.assertEqual((caught.exception.reason, len(self.server.seen)), ("UNAUTHENTICATED", 2))
+
+    @mock.patch.object(_token, "_INTERVAL", 0)
+    def test_the_last_good_token_is_kept(self):
+        self.file.write_text("first")
+        client = writ.Client(self.nodes, token_file=self.file)
+        with self.assertLogs("writ") as logs:
+            for bad in (b"", b"secret\nsecret", "secret".encode("utf-16"), b"secret" * 3000):
+                self.file.write_bytes(bad)
+                self.assertEqual(client.count("k"), 1)
+                with self.assertRaises(ValueError) as caught:
+                    writ.Client(self.nodes, token_file=self.file)
+                self.assertNotIn("secret", str(caught.exception))
+            self.file.unlink()
+            self.assertEqual(client.count("k"), 1)
+            os.mkfifo(self.file)
+            self.assertEqual(client.count("k"), 1)
+        self.assertEqual(len(logs.output), 1)
+
+    @mock.patch.object(_token, "_INTERVAL", 0)
+    def test_a_function_may_fail_and_hang(self):
+        ended, calls = threading.Event(), itertools.count()
+        self.addCleanup(ended.set)
+
+        def token():
+            call = next(calls)
+            if call == 0:
+                raise OSError("the provider is down")
+            if call > 1:
+                ended.wait()
+            return "first"
+
+        client = writ.Client(self.nodes, token=token)
+        with self.assertLogs("writ"):
+            self.assertEqual([client.count("k") for _ in range(3)], [1, 1, 1])
+        self.assertEqual(next(calls), 3)
+
+    def test_workers_have_a_variable_of_their_own(self):
+        self.file.write_text("file")
+        with mock.patch.dict(os.environ, WRIT_TOKEN="variable", WRIT_TOKEN_FILE=str(self.file)):
+            self.assertEqual(_app._worker_tokens(None, None).value, "variable")
+            os.environ["WRIT_WORKER_TOKEN_FILE"] = str(self.file)
+            self.assertEqual(_app._worker_tokens(None, None).value, "file")
+            self.assertEqual(_app._worker_tokens("argument", None).value, "argument")
