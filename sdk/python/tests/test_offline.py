@@ -10,7 +10,6 @@ from datetime import timedelta
 import conformance as c
 import writ
 from writ import _requests, _retry, _streams
-from writ._token import TokenSource
 from writ.testing import World
 
 
@@ -67,7 +66,7 @@ class WorldTest(unittest.TestCase):
 
 class ReaderTest(unittest.IsolatedAsyncioTestCase):
     async def exchange(self, response):
-        cluster = _retry.Cluster(["http://localhost:1"], TokenSource(None, None), None, None)
+        cluster = _retry.Cluster(["http://localhost:1"], None, None, None)
         call = _retry.Call(cluster, _requests.read("k", "i", None, False), 60)
         ours, theirs = socket.socketpair()
         with theirs:

@@ -59,7 +59,7 @@ class Cluster:
     def __init__(
         self,
         urls: Sequence[str],
-        tokens: TokenSource,
+        tokens: TokenSource | None,
         tenant: str | None,
         tls: ssl.SSLContext | TlsFiles | None,
         traceparent: Callable[[], str | None] | None = None,
@@ -74,7 +74,7 @@ class Cluster:
         self.preferred = random.randrange(len(self.nodes))
         self.budget, self.outcome_budget = RetryBudget(), RetryBudget()
         self.headers = {"Content-Type": "application/json"}
-        self.tokens = tokens
+        self.tokens = tokens or TokenSource(None, None)
         if tenant is not None:
             self.headers["Writ-Tenant"] = quote(printable("the tenant", tenant, ascii_only=False), safe="")
 

@@ -8,7 +8,6 @@ import time
 import submit as recipe
 import writ
 from writ._retry import Call, Cluster, Request, Response
-from writ._token import TokenSource
 
 CALLS = 1000
 random.seed(1)
@@ -19,7 +18,7 @@ time.monotonic = lambda: now
 def crowd(reason, outage):
     """Returns the attempts of many calls that are refused for a while, and how long after that the last ends."""
     global now
-    cluster, end, attempts = Cluster(["http://localhost:1"], TokenSource(None, None), None, None), now + outage, []
+    cluster, end, attempts = Cluster(["http://localhost:1"], None, None, None), now + outage, []
 
     def run():
         call = Call(cluster, Request("POST", "/", lambda *_: None, key="k"), 60)
@@ -48,7 +47,7 @@ except writ.NotExecutedError as error:
     assert error.reason == "OVERLOADED", error
 
 # A command that may have been executed retries although the refused calls have spent their budget.
-cluster = Cluster(["http://localhost:1"], TokenSource(None, None), None, None)
+cluster = Cluster(["http://localhost:1"], None, None, None)
 while cluster.budget.take():
     pass
 call = Call(cluster, Request("POST", "/", lambda *_: None, key="k"), 60)
