@@ -27,6 +27,9 @@ const (
 	// maxLines limits how many client calls are also written to the node's own log. The limit applies to each
 	// caller and method, and starts over every minute (shareFor).
 	maxLines = 600
+	// maxNamed limits the recent entries of refused callers. Further ones share the entry of unknown callers, because
+	// anybody who can log in at an identity provider has a name.
+	maxNamed = 100
 	// allowed is the outcome that is recorded for a client call. The real outcome is not known yet, because
 	// the call is recorded before it runs.
 	allowed = "ALLOWED"
@@ -85,15 +88,34 @@ func (l *Log) Begin(who, from, method string, request proto.Message) (end func(o
 
 // Refused records an admin operation that the caller was not allowed to run. Even a flood of refusals causes
 // only a few lines per minute in the node's log, and one write to the meta group per writePause. If the
-// caller is not authenticated, the text of its request is left out.
+// caller is not authenticated, or is one of very many, its name and the text of its request are left out.
 func (l *Log) Refused(who, from, method string, request proto.Message, reason string) {
 	like, text := call{outcome: reason}, ""
-	if who != "" {
-		like, text = call{who: who, method: method, outcome: reason}, describe(request)
+	if named := (call{who: who, method: method, outcome: reason}); who != "" && l.hasPlaceFor(named) {
+		like, text = named, describe(request)
 	}
 	if count := l.note(like, from, method, text); count <= maxRequests || bits.OnesCount64(count) == 1 {
 		l.about(who, from, method, text).Warn("order refused", slog.String("outcome", reason), slog.Uint64("count", count))
 	}
+}
+
+// hasPlaceFor reports whether a refusal may have an entry under its caller's name.
+func (l *Log) hasPlaceFor(like call) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.forgetOld(l.clock().UnixNano())
+	similar := 0
+	for other := range l.recent {
+		if other.outcome == like.outcome {
+			similar++
+		}
+	}
+	return similar < maxNamed || l.recent[like] != nil
+}
+
+// forgetOld ends the sharing of entries that are older than shareFor. The caller must hold l.mu.
+func (l *Log) forgetOld(now int64) {
+	maps.DeleteFunc(l.recent, func(_ call, o *nodev1.Order) bool { return time.Duration(now-o.GetFirst()).Abs() >= shareFor })
 }
 
 // Allowed records that a caller has called a method of the client API. It counts every call, but records the
@@ -157,7 +179,7 @@ func (l *Log) note(like call, from, method, request string) uint64 {
 // the entry's new count. The caller must hold l.mu.
 func (l *Log) add(like call, from, method, request string, calls uint64) uint64 {
 	now := l.clock().UnixNano()
-	maps.DeleteFunc(l.recent, func(_ call, o *nodev1.Order) bool { return time.Duration(now-o.GetFirst()).Abs() >= shareFor })
+	l.forgetOld(now)
 	o := proto.CloneOf(l.recent[like])
 	if o == nil {
 		if time.Duration(l.last-now) > shareFor {

@@ -49,6 +49,24 @@ func TestFloodAndOutage(t *testing.T) {
 	})
 }
 
+func TestFloodOfNamedRefusals(t *testing.T) {
+	t.Parallel()
+	var lines strings.Builder
+	now := time.Now()
+	l := New("n1", func() time.Time { return now }, nil, slog.New(slog.NewTextHandler(&lines, nil)))
+	for i := range 1000 {
+		l.Refused(fmt.Sprint("corp:", i), "", "MoveShard", nil, "DENIED")
+	}
+	if logged := strings.Count(lines.String(), "\n"); len(l.recent) != maxNamed+1 || logged > 2*maxNamed {
+		t.Errorf("%d entries, %d lines", len(l.recent), logged)
+	}
+	now = now.Add(2 * shareFor)
+	l.Refused("corp:later", "", "MoveShard", nil, "DENIED")
+	if entries := l.Unwritten(); entries[len(entries)-1].GetWho() != "corp:later" {
+		t.Errorf("after the flood: %v", entries[len(entries)-1])
+	}
+}
+
 func TestNobodyPushesOthersOut(t *testing.T) {
 	t.Parallel()
 	log, long := new(nodev1.AuditLog), []string{strings.Repeat("x", 2000)}
