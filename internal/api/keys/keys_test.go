@@ -97,6 +97,17 @@ func TestBadFilesChangeNothing(t *testing.T) {
 	}
 }
 
+func TestEachNewTokenTableIsWarnedOf(t *testing.T) {
+	t.Parallel()
+	var log strings.Builder
+	s, write := open(t, &log)
+	write(contents{"tokens": `{"b": "shop", "a": "shop"}`})
+	must(t, s.Reload())
+	if n := strings.Count(log.String(), "can be guessed"); n != 2 {
+		t.Errorf("%d warnings:\n%s", n, &log)
+	}
+}
+
 // Virtual time stands still while a goroutine waits for a sync.Mutex, so with such a lock this test hangs.
 func TestReaderWaitsForAReloadInVirtualTime(t *testing.T) {
 	virtual.Test(t, func(t *testing.T) {

@@ -93,6 +93,7 @@ func (s *Set) useTokens(contents [][]byte) error {
 	if err := s.Credentials.Use(contents[0]); err != nil {
 		return err
 	}
+	s.alike, s.warnings = nil, nil // whoever has just edited the table should see all warnings
 	s.warnOfTokens()
 	return nil
 }
