@@ -119,6 +119,19 @@ func TestIssuersFileIsReloaded(t *testing.T) {
 	})
 }
 
+func TestIssuersFileInTheDataDirectoryIsKept(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		provider := issuer.Start(t, issuer.Options{})
+		c := &cluster{issuer: provider, tb: t}
+		c.Cluster = secured.New(t, secured.Options{}).Start(t, 1, kinds, func(cfg *node.Config) {
+			cfg.Issuers = filepath.Join(cfg.Dir, "issuers", "all.json")
+			noError(t, os.MkdirAll(filepath.Dir(cfg.Issuers), 0o700))
+			noError(t, os.WriteFile(cfg.Issuers, []byte(provider.File(rules...)), 0o600))
+		})
+		c.writ("n1", c.token("alice", "admins"), "security status").has(t, 0, "all nodes agree")
+	})
+}
+
 func TestNodesCompareTheirIssuers(t *testing.T) {
 	virtual.Test(t, func(t *testing.T) {
 		provider, dir := issuer.Start(t, issuer.Options{}), t.TempDir()

@@ -226,6 +226,6 @@ func (c Config) keys() keys.Config {
 	}
 	return keys.Config{
 		TLS: c.TLS, GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens, Listeners: listeners,
-		Issuers: c.Issuers, IssuerKeys: filepath.Join(c.Dir, "issuers"),
+		Issuers: c.Issuers, IssuerKeys: filepath.Join(c.Dir, "issuer-keys"),
 	}
 }
