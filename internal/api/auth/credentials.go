@@ -331,6 +331,9 @@ func (c *Credentials) AwaitLoss(ctx context.Context, permission Permission) erro
 	for {
 		p := c.policy.Load()
 		id, err := c.Authenticate(ctx)
+		if err != nil && entity.ReasonOf(err) == entity.NotExecuted && ctx.Err() != nil {
+			return nil // the context has ended before the token was checked
+		}
 		if err = cmp.Or(err, id.require(permission)); err != nil {
 			return err
 		}

@@ -51,6 +51,7 @@ type Identity struct {
 // whether the node would refuse a call.
 func Described(who *nodev1.WhoAmIResponse) Identity {
 	id := Identity{Name: who.GetName(), Tenant: who.GetTenant(), own: who.GetTenant(), Kinds: who.GetKinds(), Tenants: who.GetTenants()}
+	id.rule = int(who.GetRule())
 	for _, permission := range who.GetMay() {
 		id.Permissions = append(id.Permissions, Permission(permission))
 	}
@@ -72,6 +73,14 @@ func (id Identity) StatedExpiry() time.Time {
 // Rule returns which of its issuer's rules the token matches, counted from 1. It returns 0 for a static token.
 func (id Identity) Rule() int { return id.rule }
 
+// file returns where an operator changes the caller's permissions.
+func (id Identity) file() string {
+	if id.rule > 0 {
+		return fmt.Sprintf("the issuers file (this token matches rule %d)", id.rule)
+	}
+	return "the token table"
+}
+
 // May reports whether the caller has a permission.
 func (id Identity) May(permission Permission) bool {
 	if slices.Contains(id.Permissions, permission) {
@@ -90,7 +99,7 @@ func (id Identity) MayKind(kind string) bool {
 // Allow returns DENIED unless the caller has the permission for entities of the given kind in id.Tenant.
 func (id Identity) Allow(permission Permission, kind string) error {
 	if !id.MayKind(kind) {
-		return entity.Errorf(entity.Denied, "the token may not call the kind %q: its \"kinds\" in the token table are %s", grpcerr.Short(kind, 64), strings.Join(id.Kinds, ", "))
+		return entity.Errorf(entity.Denied, "the token may not call the kind %q: its \"kinds\" in %s are %s", grpcerr.Short(kind, 64), id.file(), strings.Join(id.Kinds, ", "))
 	}
 	return id.require(permission)
 }
@@ -113,11 +122,11 @@ func (id Identity) AllowWork() error { return id.require(Work) }
 func (id Identity) require(permission Permission) error {
 	switch {
 	case !id.May(permission) && id.May(Operate) && permission != Write:
-		return entity.Errorf(entity.Denied, "the permission %q does not allow this call: use a token that has %q under \"may\" in the token table", Operate, permission)
+		return entity.Errorf(entity.Denied, "the permission %q does not allow this call: use a token that has %q under \"may\" in %s", Operate, permission, id.file())
 	case !id.May(permission) && permission.operators():
-		return entity.Errorf(entity.Denied, "this call is for operators: use a token whose entry in the token table says \"admin\": true, or has %q under \"may\"", permission)
+		return entity.Errorf(entity.Denied, "this call is for operators: use a token whose entry in %s says \"admin\": true, or has %q under \"may\"", id.file(), permission)
 	case !id.May(permission):
-		return entity.Errorf(entity.Denied, "the token may not send or cancel commands: use one that has %q under \"may\" in the token table", permission)
+		return entity.Errorf(entity.Denied, "the token may not send or cancel commands: use one that has %q under \"may\" in %s", permission, id.file())
 	case permission == Write && !id.actsForTenant():
 		return id.errTenant()
 	}
@@ -129,7 +138,7 @@ func (id Identity) AllowAllTenants() error {
 	if slices.Contains(id.Tenants, allTenants) {
 		return nil
 	}
-	return entity.Errorf(entity.Denied, `the token may not act for all tenants: use one with "tenants": ["*"] in the token table`)
+	return entity.Errorf(entity.Denied, `the token may not act for all tenants: use one with "tenants": ["*"] in %s`, id.file())
 }
 
 // AllowJob returns DENIED unless the caller may send commands to all entities that a job selects.
@@ -163,7 +172,7 @@ func (id Identity) lists(tenant string) bool {
 func (id Identity) IsOperator() bool { return id.May(View) || id.May(Operate) }
 
 func (id Identity) errTenant() error {
-	return entity.Errorf(entity.Denied, "the token may not act for the tenant %q: add that to its \"tenants\" in the token table", id.Tenant)
+	return entity.Errorf(entity.Denied, "the token may not act for the tenant %q: add that to its \"tenants\" in %s", id.Tenant, id.file())
 }
 
 // InTenant returns the identity for a call that names a tenant. A caller with the View permission may name any

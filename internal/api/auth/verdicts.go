@@ -24,7 +24,7 @@ type verdict struct {
 	arrived  time.Time // when the node first saw the token
 	version  uint64    // of the policy under which the verdict holds; 0 if the token must be checked again
 	id       Identity
-	validity oidc.Validity
+	validity oidc.Validity // zero unless the signature is good
 	err      *entity.Error
 }
 
@@ -41,12 +41,15 @@ func (v *verdict) provisional() *verdict {
 
 // at returns the answer to a call at the given time.
 func (v *verdict) at(now time.Time) (Identity, error) {
+	// A genuine token that has expired is refused as such, even if no rule matches it.
+	if !v.validity.Expiry.IsZero() {
+		if err := v.validity.Check(now); err != nil {
+			return Identity{}, errRefused(err)
+		}
+	}
 	if v.err != nil {
 		own := *v.err // callers may add to an error
 		return v.id, &own
-	}
-	if err := v.validity.Check(now); err != nil {
-		return Identity{}, errRefused(err)
 	}
 	return v.id, nil
 }

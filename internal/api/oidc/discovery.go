@@ -51,7 +51,8 @@ func (s Source) Check() error {
 
 // isSecure reports whether a URL uses HTTPS, or names a loopback address where that is allowed.
 func isSecure(u *url.URL, allowLoopback bool) bool {
-	loopback := strings.EqualFold(u.Hostname(), "localhost") || net.ParseIP(u.Hostname()).IsLoopback()
+	// Only in lower case does the name bypass HTTP_PROXY.
+	loopback := u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback()
 	return u.Hostname() != "" && u.User == nil && (u.Scheme == "https" || u.Scheme == "http" && loopback && allowLoopback)
 }
 

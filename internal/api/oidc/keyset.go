@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"writ/internal/base/platform/durable"
@@ -40,15 +41,15 @@ type Config struct {
 
 // KeySet holds the current keys of one issuer. It is safe for concurrent use.
 type KeySet struct {
-	cfg  Config
-	wake chan struct{} // has capacity 1; signalled when wanted is set
+	cfg     Config
+	wake    chan struct{} // has capacity 1; signalled when wanted is set
+	pending atomic.Uint64 // how often Verify has returned ErrKeyPending to a waiting caller
 
 	mu       sync.Mutex
 	keys     publicKeys
 	record   record
 	asOf     time.Time // when the last successful fetch began; zero if the keys come from the file
 	problem  error
-	pending  uint64 // how often Verify has returned ErrKeyPending
 	fetching bool
 	fetched  chan struct{} // closed when the current or next fetch ends
 	wanted   bool          // a token has named an unknown key
@@ -117,7 +118,7 @@ type Status struct {
 func (k *KeySet) Status() Status {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return Status{KeyIDs: k.keys.ids(), Fetched: k.record.Fetched, Problem: k.problem, Pending: k.pending}
+	return Status{KeyIDs: k.keys.ids(), Fetched: k.record.Fetched, Problem: k.problem, Pending: k.pending.Load()}
 }
 
 // Verify checks the signature of a token that the node first saw at the given time, by time.Now.
@@ -133,15 +134,17 @@ func (k *KeySet) Verify(ctx context.Context, t *Token, arrived time.Time) error 
 		unknown := errors.Is(err, ErrUnknownKey)
 		if !unknown || asOf.After(arrived) {
 			// The issuer may have published the key late, or replaced one that has no id.
-			if (unknown || err != nil && t.signed.Signatures[0].Header.KeyID == "") && time.Since(asOf) >= RetryInterval {
+			maybeLate := unknown && time.Since(asOf) >= RetryInterval
+			maybeReplaced := !unknown && err != nil && t.signed.Signatures[0].Header.KeyID == ""
+			if maybeLate || maybeReplaced {
 				k.demand(asOf)
 			}
 			return err
 		}
 		if !await(ctx, k.demand(asOf), fetchWait-time.Since(arrived)) {
-			k.mu.Lock()
-			k.pending++
-			k.mu.Unlock()
+			if ctx.Err() == nil { // otherwise no caller gets this error
+				k.pending.Add(1)
+			}
 			return ErrKeyPending
 		}
 	}

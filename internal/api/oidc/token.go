@@ -3,6 +3,7 @@ package oidc
 import (
 	"bytes"
 	"cmp"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"strings"
@@ -73,7 +74,7 @@ func Parse(text string) (*Token, error) {
 	if wrong, ok := errors.AsType[*jose.ErrUnexpectedSignatureAlgorithm](err); ok {
 		return nil, fmt.Errorf("its algorithm %.16q is not one of %s", wrong.Got, algorithms())
 	}
-	if err != nil {
+	if err != nil || !isCanonical(text) {
 		return nil, errors.New("it is not a well-formed JSON Web Token: check that it was copied whole")
 	}
 	for _, name := range []jose.HeaderKey{"crit", "b64"} {
@@ -89,6 +90,18 @@ func Parse(text string) (*Token, error) {
 		return nil, err
 	}
 	return t, nil
+}
+
+// isCanonical reports whether each part of a token is the one base64url spelling of its bytes, and the header is UTF-8.
+// go-jose ignores line breaks and spare bits, so one token could otherwise fill a cache with its spellings.
+func isCanonical(text string) bool {
+	for i, part := range strings.Split(text, ".") {
+		decoded, err := base64.RawURLEncoding.Strict().DecodeString(part)
+		if err != nil || strings.ContainsAny(part, "\r\n") || i == 0 && !utf8.Valid(decoded) {
+			return false
+		}
+	}
+	return true
 }
 
 // parseClaims decodes a payload with go-jose's decoder, which unlike the standard one refuses duplicate names.
@@ -116,6 +129,9 @@ func (t *Token) readNames() error {
 		return errors.New(`its claim "iss" must name the issuer`)
 	case t.Subject == "", len(t.Subject) > maxSubjectBytes, strings.ContainsFunc(t.Subject, unicode.IsControl):
 		return fmt.Errorf(`its claim "sub" must name the subject, in 1 to %d bytes without control characters`, maxSubjectBytes)
+	// The decoder turns every broken escape into this character, which would give different subjects one name.
+	case strings.ContainsRune(t.Subject, utf8.RuneError):
+		return errors.New(`its claim "sub" must be valid Unicode`)
 	}
 	return nil
 }
