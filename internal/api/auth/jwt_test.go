@@ -242,7 +242,7 @@ func TestBadDiscovery(t *testing.T) {
 			provider := idp.Start(t, idp.Options{Private: true})
 			provider.Replace("/moved", http.RedirectHandler(idp.KeysPath, http.StatusFound).ServeHTTP)
 			provider.Replace(idp.DiscoveryPath, func(w http.ResponseWriter, _ *http.Request) {
-				fmt.Fprint(w, strings.ReplaceAll(document, "URL", provider.URL))
+				_, _ = fmt.Fprint(w, strings.ReplaceAll(document, "URL", provider.URL))
 			})
 			c := trusting(t, provider.File(aliceRule))
 			expect(t, c, says, provider.Token("alice", time.Hour, nil), entity.NotExecuted, "not yet fetched")
@@ -257,7 +257,7 @@ func TestKeysMayBeOnAnotherHost(t *testing.T) {
 	virtual.Test(t, func(t *testing.T) {
 		provider, host := idp.Start(t, idp.Options{}), idp.Start(t, idp.Options{})
 		provider.Replace(idp.DiscoveryPath, func(w http.ResponseWriter, _ *http.Request) {
-			fmt.Fprintf(w, `{"issuer": %q, "jwks_uri": %q}`, provider.URL, host.URL+idp.KeysPath)
+			_, _ = fmt.Fprintf(w, `{"issuer": %q, "jwks_uri": %q}`, provider.URL, host.URL+idp.KeysPath)
 		})
 		c := trusting(t, provider.File(aliceRule))
 		expect(t, c, "token", host.Key().Sign(provider.Claims("alice", time.Hour, nil)), "", "")

@@ -107,7 +107,7 @@ func isCanonical(text string) bool {
 // parseClaims decodes a payload with go-jose's decoder, which unlike the standard one refuses duplicate names.
 func parseClaims(payload []byte) (claims Claims, err error) {
 	dec := json.NewDecoder(bytes.NewReader(payload))
-	dec.UseNumber()
+	dec.SetNumberType(json.UnmarshalJSONNumber)
 	if !utf8.Valid(payload) || json.Unmarshal(payload, new(json.RawMessage)) != nil || dec.Decode(&claims) != nil {
 		return nil, errors.New("its claims are not one JSON object in UTF-8 with distinct names")
 	}

@@ -30,13 +30,15 @@ import (
 )
 
 const (
-	// Name and Audience are the issuer's name and audience in [Issuer.File].
-	Name     = "corp"
+	// Name is the issuer's name in [Issuer.File].
+	Name = "corp"
+	// Audience is the audience there.
 	Audience = "writ"
 
-	// DiscoveryPath and KeysPath are where the issuer serves its documents.
+	// DiscoveryPath is where the issuer serves its discovery document.
 	DiscoveryPath = "/.well-known/openid-configuration"
-	KeysPath      = "/keys"
+	// KeysPath is where it serves its keys.
+	KeysPath = "/keys"
 )
 
 // Claims are the claims of a token.
