@@ -11,7 +11,7 @@ import (
 const (
 	// waitsForRestart is the error detail "waits_for" of a saga that a stopping shard refuses.
 	waitsForRestart = "RESTART"
-	// outlastsStop is the time limit from which a saga can wait for a stopping node's handover, and still finish.
+	// outlastsStop is the time limit from which a saga can wait for a stopping node's handover or restart, and still finish.
 	outlastsStop = time.Minute
 )
 
@@ -22,7 +22,7 @@ func (sg *sagas) checkStop(s *openSaga, from origin) error {
 	if from.command == nil || s.Finished || !a.stopEndangers(time.Duration(s.TimeLimit)) || !causesCalls(a.cfg.Registry, a.def) {
 		return nil
 	}
-	return entity.Errorf(entity.NotYet, "shard %d begins no saga that may call sinks while its nodes are stopping: retry with the same key", a.shard.Number).
+	return entity.Errorf(entity.NotYet, "shard %d begins no saga that may call sinks and has a deadline within a minute, while its nodes are stopping: retry with the same key", a.shard.Number).
 		With(entity.WaitsFor, waitsForRestart).Retry(time.Second)
 }
 
@@ -30,12 +30,12 @@ func (sg *sagas) checkStop(s *openSaga, from origin) error {
 // another leader can take the shard, the hold lasts only until the long calls that keep it here have ended.
 func (a *activation) stopEndangers(limit time.Duration) bool {
 	switch {
+	case limit == 0 || limit >= outlastsStop:
+		return false
 	case a.cfg.HeldByStop == nil || !a.cfg.HeldByStop(a.shard.Number):
 		return false
 	case a.cfg.Stranded(a.shard.Number):
 		return true
-	case limit == 0 || limit >= outlastsStop:
-		return false
 	}
 	_, long := a.shard.SinkCalls()
 	return long

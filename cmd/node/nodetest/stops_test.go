@@ -53,7 +53,8 @@ func sleeps(_ worker.SinkCall, request string) (string, error) {
 	return "paid", err
 }
 
-// startMarket starts a cluster without workers. Ids that begin with "quick" use a sink of their own.
+// startMarket starts a cluster without workers. The beginning of an id can change its purchase: "quick" uses a sink of
+// its own, "crowd" shares one id of the sink, and "urgent" and "patient" have deadlines of 20 seconds and two hours.
 func startMarket(t *testing.T, nodes int, settings string, sell vendor) *market {
 	t.Helper()
 	m := &market{t: t, books: map[string][]worker.SinkCall{}}
@@ -65,11 +66,23 @@ func startMarket(t *testing.T, nodes int, settings string, sell vendor) *market 
 	saga := entity.NewCommand[*v1.Told, *v1.Told](purchase).Saga(k, 0)
 	paid := entity.NewStep[*v1.Told](saga, "paid")
 	saga.Start(func(c *entity.Context, state, cmd *v1.Told) (*entity.Next, error) {
-		to := pay
-		if strings.HasPrefix(c.ID(), "quick") {
+		to, id := pay, c.ID()
+		var deadline time.Duration
+		switch strings.TrimRight(id, "0123456789") {
+		case "quick":
 			to = quick
+		case "crowd":
+			id = "crowd"
+		case "urgent":
+			deadline = 20 * time.Second
+		case "patient":
+			deadline = 2 * time.Hour
 		}
-		return saga.Reply(state, to.Request(c.ID(), cmd).Harmless().Then(paid)), nil
+		next := saga.Reply(state, to.Request(id, cmd).Harmless().Then(paid))
+		if deadline > 0 {
+			next = next.Deadline(deadline)
+		}
+		return next, nil
 	})
 	paid.Handle(func(_ *entity.Context, state, reply *v1.Told) (*entity.Next, error) {
 		state.Text = reply.GetText()
@@ -77,7 +90,7 @@ func startMarket(t *testing.T, nodes int, settings string, sell vendor) *market 
 	})
 	function := func(_ context.Context, call worker.SinkCall, request *v1.Told) (*v1.Told, error) {
 		m.mu.Lock()
-		m.books[call.ID] = append(m.books[call.ID], call)
+		m.books[call.Source.ID] = append(m.books[call.Source.ID], call)
 		m.mu.Unlock()
 		reply, err := sell(call, request.GetText())
 		return &v1.Told{Text: reply}, err
@@ -409,7 +422,7 @@ func TestAVoterThatIsStillStartingLeavesNoDoubt(t *testing.T) {
 	}
 }
 
-func TestAStoppingShardRefusesOnlyNewSagas(t *testing.T) {
+func TestAStoppingShardRefusesOnlyUrgentNewSagas(t *testing.T) {
 	virtual.Test(t, func(t *testing.T) {
 		m := startMarket(t, 1, parks, sleeps)
 		m.startWorker("w1")
@@ -417,18 +430,22 @@ func TestAStoppingShardRefusesOnlyNewSagas(t *testing.T) {
 		var stopping sync.WaitGroup
 		stopping.Go(func() { m.terminate("n1") })
 		<-time.After(time.Second)
-		if err := m.tryBuy("new", "1ms"); err == nil || !strings.Contains(err.Error(), "nodes are stopping") {
-			t.Errorf("a new saga got %v", err)
+		if err := m.tryBuy("urgent", "1ms"); err == nil || !strings.Contains(err.Error(), "nodes are stopping") {
+			t.Errorf("a new saga with a short deadline got %v", err)
 		}
+		m.buy("patient", "1ms")
+		m.buy("endless", "1ms")
 		if err := m.tryBuy("long", "10s"); err != nil {
 			t.Errorf("the retry of a saga got %v", err)
 		}
 		writ(t, m.Cluster, "submit", "--kind", "account", "--id", "a", "--key", "k", "--command", "Deposit", "--data", `{"amount_minor": 5, "currency": "EUR"}`)
 		stopping.Wait()
 		m.Restart("n1")
-		m.buy("new", "2ms") // a stored key would refuse this payload
-		<-time.After(time.Second)
-		m.want("new", "paid", 1)
+		m.buy("urgent", "2ms") // a stored key would refuse this payload
+		<-time.After(10 * time.Second)
+		for _, id := range []string{"urgent", "patient", "endless"} {
+			m.want(id, "paid", 1)
+		}
 	})
 }
 
