@@ -57,6 +57,10 @@ type Attempt struct {
 	wasRepeated bool
 	// before is the call without this attempt. It is set if the attempt is taken back when no worker starts it.
 	before *sinkv1.Call
+	// unanswered is the record that precedes a direct attempt.
+	unanswered *sinkv1.Call
+	// uncounted is set for the takeover of an attempt that was handed over. It counts that attempt even if it fails.
+	uncounted bool
 }
 
 // GiveUp tells the connector that nobody wants the attempt's result. It interrupts nothing, and may be called repeatedly
@@ -104,7 +108,13 @@ func (a *Attempt) Send(ctx context.Context) {
 		return
 	}
 	a.results = a.send(ctx)
-	if a.takesOver && !a.adopt() {
+	if a.takesOver && !a.adopt() && !a.uncounted {
+		return
+	}
+	if a.custody.HandedOver() { // the ledger's node counts it, but cannot stop this node's direct attempts
+		if a.custody.Direct.LedgerElsewhere {
+			k.breaker.record(a.turn.class, a.results[0])
+		}
 		return
 	}
 	if a.custody.Refused() { // it says nothing about the receiver
@@ -123,7 +133,7 @@ func (a *Attempt) Send(ctx context.Context) {
 		r := &a.results[i]
 		r.Reason = k.printable(r.Reason)
 		if worker := a.custody.Worker(); worker != "" && r.Answer == nil && !r.NotYet {
-			r.Reason += fmt.Sprintf(" (worker %.100s)", worker)
+			r.Reason = withWorker(r.Reason, worker)
 		}
 		if a.givenUp.Load() && r.Outcome == connectors.Unknown && r.LaneOnly { // a function that stops has not failed
 			k.cfg.Count(k.name, r.Outcome, a.call.GetInDoubt())
@@ -142,7 +152,7 @@ func (a *Attempt) Send(ctx context.Context) {
 		if r.NotYet && k.cfg.CountPostponed != nil {
 			k.cfg.CountPostponed(k.name)
 		} else {
-			k.cfg.Count(k.name, r.Outcome, i == 0 && a.call.GetInDoubt())
+			k.cfg.Count(k.name, r.Outcome, i == 0 && a.call.GetInDoubt() && !a.uncounted)
 		}
 	}
 }
@@ -213,7 +223,7 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 	}()
 	began := time.Now()
 	results = k.out.Send(signtime.With(unwanted.With(ctx, a.unwanted), k.cfg.SigningTime), a.events)
-	if !a.custody.Refused() {
+	if !a.custody.Refused() && !a.custody.HandedOver() {
 		k.cfg.AppMetrics.Series(appmetrics.Key{Metric: nodev1.Series_SINK_TIMES, Kind: k.name}).Observe(a.ranBefore + time.Since(began))
 	}
 	if err := fault.Point(fault.AfterCall); err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/format"
+	"writ/internal/kinds/remote"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
@@ -29,12 +30,16 @@ func (s *Set) Direct(row *recordv1.Row, isLocal func() bool) (*Attempt, *sinkv1.
 		return nil, nil
 	case !k.limiter.hasFreeSlot() || k.breaker.isOpen() || k.throttle.isActive(row.GetDestination().GetTenant()):
 		return nil, nil
-	case k.needsOneNode() && !isLocal():
-		return nil, nil
 	}
 	c := &pendingCall{Lane: Lane{Rows: []*recordv1.Row{row}}, set: s, cfg: &s.cfg, state: v.state, sink: k, draft: edit(nil), call: newCall(v.state, k, row)}
 	c.direct = true
-	if demand := c.demand(); demand.IsLimited() || demand.Obstacle() != nil {
+	demand := c.demand()
+	if demand.IsLimited() || demand.Obstacle() != nil {
+		return nil, nil
+	}
+	movable := !k.hasOwnLimits() && k.hasTakeovers() && demand.IsMovable()
+	elsewhere := (k.hasOwnLimits() || k.promise.RepliesLate) && !isLocal()
+	if elsewhere && !movable { // only the ledger's node can wait for a late reply
 		return nil, nil
 	}
 	if c.stage() != waiting || (row.GetDeadline() != 0 && s.cfg.timeLeft(c.call) <= 0) {
@@ -46,20 +51,32 @@ func (s *Set) Direct(row *recordv1.Row, isLocal func() bool) (*Attempt, *sinkv1.
 		step.Attempt.Release()
 		return nil, nil
 	}
-	return step.Attempt, step.Ledger.GetPending()[0]
+	a := step.Attempt
+	a.unanswered = step.Ledger.GetPending()[0]
+	if movable {
+		a.custody.Direct = &remote.Direct{LedgerElsewhere: elsewhere, WantedUntil: time.Now().Add(k.timeout() + keepLate)}
+	}
+	return a, a.unanswered
 }
 
-// needsOneNode reports whether only the node that has an id's ledger may make its calls. A late reply stays on the node
-// that has made the call, and each node enforces the sink's limits by itself.
-func (k *sink) needsOneNode() bool { return k.promise.RepliesLate || k.concurrency > 0 || k.rate > 0 }
+// hasOwnLimits reports whether the sink has limits that each node enforces by itself, for the ledgers that it leads.
+func (k *sink) hasOwnLimits() bool { return k.concurrency > 0 || k.rate > 0 }
 
 // EndDirect is the counterpart of [Attempt.End] for an attempt from [Set.Direct]. It returns the new record.
 func (a *Attempt) EndDirect() *recordv1.DirectAttempt {
+	if a.custody.HandedOver() { // the ledger takes it over, like an attempt of an earlier leader
+		return &recordv1.DirectAttempt{Call: a.unanswered}
+	}
 	result := &recordv1.DirectAttempt{Call: a.call}
 	if step := a.End(nil); len(step.Marks) > 0 {
 		result.Answer = step.Marks[0].Answer
 	}
 	return result
+}
+
+// wasHandedOver reports whether a direct attempt has left its outcome to the ledger's node, and so has not counted it.
+func wasHandedOver(direct *recordv1.DirectAttempt) bool {
+	return direct.GetStarted() == nil && isUnanswered(direct.GetCall())
 }
 
 // ErrDirectAttempt returns the transient error of a lane that waits for the result of a direct attempt, which is normal.

@@ -86,7 +86,7 @@ func (c *pendingCall) holdRepetition(running int) error {
 		return nil
 	case running > 1:
 		why += ", and so does a repetition"
-	case !demand.HasSpare():
+	case !demand.HasSpare(c.Turn != nil):
 		why += `, and a repetition would leave no place of its "limit" free`
 	default:
 		return nil

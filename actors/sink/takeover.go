@@ -2,7 +2,9 @@ package sink
 
 import (
 	"encoding/binary"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -75,14 +77,31 @@ func (c *pendingCall) newCustody(e *connectors.Event) *remote.Custody {
 		t := c.tickets(e)
 		attempt := c.call.GetAttempts()
 		return &remote.Custody{
-			Ticket:  t.of(attempt, c.call.GetLastAt()),
-			Stamp:   c.stamp().String(),
-			Repeats: func(o workerproto.Orphan) bool { return o.Attempt < attempt && t.includes(o) },
+			Ticket:   t.of(attempt, c.call.GetLastAt()),
+			Stamp:    c.stamp().String(),
+			FailedIn: workerOf(c.call.GetReason()),
+			Repeats:  func(o workerproto.Orphan) bool { return o.Attempt < attempt && t.includes(o) },
 		}
 	case c.sink.runner != nil:
 		return &remote.Custody{}
 	}
 	return nil
+}
+
+// workerLabel precedes the name of a worker at the end of a failure's reason.
+const workerLabel = " (worker "
+
+func withWorker(reason, worker string) string {
+	return fmt.Sprintf("%s%s%.100s)", reason, workerLabel, worker)
+}
+
+// workerOf returns the name that withWorker has added to a reason, or "".
+func workerOf(reason string) string {
+	i := strings.LastIndex(reason, workerLabel)
+	if i < 0 {
+		return ""
+	}
+	return strings.TrimSuffix(reason[i+len(workerLabel):], ")")
 }
 
 // isUnanswered reports whether a call's latest attempt has been recorded, but not its result.
@@ -117,14 +136,23 @@ func (c *pendingCall) takeOver() (_ Step, tries bool) {
 	if IsGivenUp(row) {
 		a.GiveUp()
 	}
-	c.draft.keep(proto.CloneOf(c.call)) // if the ledger is full, the event has the record of its direct attempt
+	isFirst := wasHandedOver(row.GetDirect()) && storedCall(c.Ledger, c.state, k, row) == nil
+	recorded := c.draft.keep(proto.CloneOf(c.call)) // if the ledger is full, the event has the record of its direct attempt
+	a.custody.Unrecorded = !recorded
+	a.uncounted = isFirst && recorded
 	return Step{Ledger: c.draft.Ledger, Attempt: a}, true
 }
 
 // awaitsResult reports whether the call is unanswered, also in the ledger if its event has a newer record (see isNewer).
+// If a full ledger lacks the call, only this node's memory shows that it has been taken over, and has timed out.
 func (c *pendingCall) awaitsResult() bool {
-	stored := storedCall(c.Ledger, c.state, c.sink, c.Rows[0])
-	return isUnanswered(c.call) && (stored == nil || isUnanswered(stored))
+	if !isUnanswered(c.call) {
+		return false
+	}
+	if stored := storedCall(c.Ledger, c.state, c.sink, c.Rows[0]); stored != nil {
+		return isUnanswered(stored)
+	}
+	return c.set.overdue.running(c.Rows[0]) == 0
 }
 
 // adopt reports whether a takeover has succeeded. The ledger's doubt covers this attempt, so only its worker knows

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -47,7 +48,7 @@ type agents struct {
 	prompts []*prompt
 }
 
-// prompt is one saga. The mutex of agents guards runs and stoppedAt.
+// prompt is one saga. The mutex of agents guards runs, overdue and stoppedAt.
 type prompt struct {
 	*request
 	takes                  time.Duration
@@ -55,6 +56,7 @@ type prompt struct {
 	handedOver             bool          // set if it was begun for a change of leader, in a format with takeovers
 	started                chan struct{} // closed by the first run
 	runs                   []*functionRun
+	overdue                bool      // set once its direct attempt has been handed over
 	stoppedAt              time.Time // when its user or an operator began to stop it
 }
 
@@ -123,11 +125,17 @@ func (g *agents) addTo(app *worker.App) {
 	k := agentKind.Kind(entity.Window(deskWindow))
 	model := entity.NewSink[*v1.Do, *v1.Mark](agentKind, modelSink, `{"worker": {"key_window": "24h", "timeout": "1m"}}`)
 	model.ForSagas(k)
+	expert := declareExpert()
+	expert.ForSagas(k)
 	saga := entity.NewCommand[*v1.Do, *v1.Mark](agentKind).Saga(k, 0)
 	answered := entity.NewStep[*v1.Mark](saga, "answered")
 	saga.Start(func(c *entity.Context, d *v1.Desk, cmd *v1.Do) (*entity.Next, error) {
 		tally(&d.Requested, c.ID(), 1)
-		return saga.Reply(&v1.Mark{}, model.Request(c.ID(), cmd).Harmless().Then(answered).Label(c.ID())), nil
+		to := model
+		if isOpinion(c.ID()) {
+			to = expert
+		}
+		return saga.Reply(&v1.Mark{}, to.Request(c.ID(), cmd).Harmless().Then(answered).Label(c.ID())), nil
 	})
 	answered.Handle(func(c *entity.Context, d *v1.Desk, reply *v1.Mark) (*entity.Next, error) {
 		p := g.prompt(c.ID())
@@ -144,7 +152,7 @@ func (g *agents) addTo(app *worker.App) {
 		return cmd, nil
 	})
 	app.Kinds = append(app.Kinds, k)
-	app.Functions = append(app.Functions, g.function(model))
+	app.Functions = append(app.Functions, g.function(model), worker.Function(expert, g.advise))
 }
 
 // function returns the sink's function for one worker. With half of the seeds it has a limit, for which the nodes compete.
@@ -173,7 +181,7 @@ func (g *agents) checkWhole(p *prompt, what string, got []byte, size int) {
 }
 
 func (*agents) setUp(w *world) {
-	w.insist("sinks", "set", "-f", w.writeFile("model.json", `{"`+modelSink+`": {"tenants": ["*"], "concurrency": 1}}`))
+	w.insist("sinks", "set", "-f", w.writeFile("model.json", fmt.Sprintf(`{%q: {"tenants": ["*"], "concurrency": 1}, %q: {"tenants": ["*"]}}`, modelSink, expertSink)))
 }
 
 // think is the sink's function.
@@ -218,16 +226,25 @@ func (g *agents) begin(p *prompt, call worker.SinkCall) *functionRun {
 	return run
 }
 
-func (g *agents) draw(r *rand.Rand) *prompt {
-	cause := g.w.newCause(promptPrefix)
-	sizes := []int{0, 0, 0, 100, 5000, 5000, 5000, 70_000}
+// newPrompt returns a prompt without padding.
+func (g *agents) newPrompt(prefix string) *prompt {
+	cause := g.w.newCause(prefix)
 	p := &prompt{
-		request:     newRequest(entity.Ref{Tenant: tenants()[0], Kind: string(agentKind), ID: cause}, cause, nil),
-		takes:       pick(r, 0, time.Second, 5*time.Second, listedAfter+time.Second, longCall),
-		requestSize: pick(r, sizes...),
-		replySize:   pick(r, sizes...),
-		started:     make(chan struct{}),
+		request: newRequest(entity.Ref{Tenant: tenants()[0], Kind: string(agentKind), ID: cause}, cause, &v1.Do{Cause: cause}),
+		started: make(chan struct{}),
 	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.prompts = append(g.prompts, p)
+	return p
+}
+
+func (g *agents) draw(r *rand.Rand) *prompt {
+	p := g.newPrompt(promptPrefix)
+	sizes := []int{0, 0, 0, 100, 5000, 5000, 5000, 70_000}
+	p.takes = pick(r, 0, time.Second, 5*time.Second, listedAfter+time.Second, longCall)
+	p.requestSize = pick(r, sizes...)
+	p.replySize = pick(r, sizes...)
 	switch r.IntN(40) { // the largest messages are rare, because they take much CPU time
 	case 0:
 		p.requestSize = largestPadding
@@ -236,14 +253,13 @@ func (g *agents) draw(r *rand.Rand) *prompt {
 	case 2:
 		p.replySize = entityext.MaxMessage
 	}
-	p.command = &v1.Do{Cause: cause, Padding: p.padding(p.requestSize)}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.prompts = append(g.prompts, p)
+	p.command = &v1.Do{Cause: p.cause, Padding: p.padding(p.requestSize)}
 	return p
 }
 
-func (g *agents) clients(*world) []func(*user) { return []func(*user){g.ask, g.ask} }
+func (g *agents) clients(*world) []func(*user) {
+	return []func(*user){g.ask, g.ask, g.consult, g.consult}
+}
 
 // ask sends a prompt, and watches or stops its call.
 func (g *agents) ask(u *user) {
@@ -314,12 +330,13 @@ func (g *agents) checkNotListed(p *prompt) {
 
 // repair replays what the app's removal has parked, and settles unknown calls as failed, because they are harmless.
 func (g *agents) repair(w *world, lanes []*nodev1.LaneInfo) {
-	for _, kind := range []string{modelSink, string(agentKind)} {
+	for _, kind := range []string{modelSink, expertSink, string(agentKind)} {
 		own := slices.DeleteFunc(slices.Clone(lanes), func(l *nodev1.LaneInfo) bool { return l.GetDestination().GetKind() != kind })
 		if stuckFor(own, "") && (!w.application.app.removedAt.IsZero() || w.restores() > 0) {
 			w.writ("lanes", "replay", "--destination", kind, "--yes")
 		}
 	}
+	g.settleOpinions(lanes)
 	if stuckFor(lanes, "settle "+modelSink) {
 		calls, _ := list[sinkv1.Call](w, "sinks", "settle", modelSink) // the next repair lists them again
 		for _, call := range calls {

@@ -99,7 +99,7 @@ func (w *world) writeFile(name, content string) string {
 func (w *world) writeCredentials() {
 	options := secured.Options{
 		Operator: random(w.seed, "operator").IntN(2) == 0,
-		Kinds:    []string{string(agentKind), modelSink, sinkName, sourceName, string(totalKind)},
+		Kinds:    []string{string(agentKind), modelSink, expertSink, sinkName, sourceName, string(totalKind)},
 		Tenants:  []string{scheduleTenant, limitedTenant},
 		Tokens: map[string]secured.Entry{
 			"the-token-of-a-small-tenant": {Tenant: limitedTenant, Limits: map[string]int{"in_flight": 4}},
@@ -216,6 +216,7 @@ type nodeLog struct{ w *world }
 func (l nodeLog) Write(line []byte) (int, error) {
 	l.w.debugf("%s", line)
 	l.w.noteReplicaEvent(line)
+	l.w.application.agents.noteHandover(line)
 	says := func(text string) bool { return bytes.Contains(line, []byte(text)) }
 	if says(`msg="snapshot installed"`) {
 		l.w.count(snapshotInstalled)

@@ -2,6 +2,7 @@ package nodetest_test
 
 import (
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -90,5 +91,63 @@ func TestAHungJobParksAtTheEndOfItsKeyWindow(t *testing.T) {
 		m.wantStatus(problem.CallsUnknown, true)
 		<-time.After(15 * time.Second)
 		m.want("a", "paid", 1)
+	})
+}
+
+func TestABacklogDoesNotDelayTheRepetitionOfAStalledCall(t *testing.T) {
+	for _, nodes := range []int{1, 3} {
+		virtual.Run(t, fmt.Sprint(nodes), func(t *testing.T) {
+			m := startMarket(t, nodes, timesOut, func(call worker.SinkCall, request string) (string, error) {
+				if call.ID == "stalled" {
+					return hangsOnce("1s")(call, request)
+				}
+				return sleeps(call, request)
+			})
+			m.app.Functions[0] = m.app.Functions[0].Limit(8)
+			m.startWorker("w1")
+			m.buy("stalled", "")
+			for n := range 450 {
+				m.buy(fmt.Sprint("job", n), fmt.Sprint(1700+n%200, "ms"))
+			}
+			<-time.After(85 * time.Second)
+			m.want("stalled", "paid", 2)
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			if len(m.books) > 400 {
+				t.Error("the backlog has ended too early to show anything")
+			}
+		})
+	}
+}
+
+func TestHungJobsInABacklogLeaveAPlaceOnThreeNodes(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		const limit, hung, jobs = 8, 5, 200
+		m := startMarket(t, 3, timesOut, func(call worker.SinkCall, request string) (string, error) {
+			if request != "" {
+				return sleeps(call, request)
+			}
+			<-t.Context().Done()
+			return "", errors.New("stopped")
+		})
+		m.app.Functions[0] = m.app.Functions[0].Limit(limit)
+		m.startWorker("w1")
+		for n := range hung {
+			m.buy(fmt.Sprint("hung", n), "")
+		}
+		for n := range jobs {
+			m.buy(fmt.Sprint("job", n), fmt.Sprint(1500+n, "ms"))
+		}
+		<-time.After(6 * time.Minute)
+		held := 0
+		for n := range hung {
+			held += len(m.runs(fmt.Sprint("hung", n)))
+		}
+		if held != limit-1 {
+			t.Errorf("the hung jobs hold %d of %d places", held, limit)
+		}
+		for n := range jobs {
+			m.want(fmt.Sprint("job", n), "paid", 1)
+		}
 	})
 }

@@ -26,7 +26,12 @@ const (
 
 // startBalancer forwards connections to the node n1 until stop is called.
 func (m *market) startBalancer() (stop func()) {
-	listener, err := socket.Listen(balancerAddress)
+	return m.startProxy(balancerAddress, "127.0.0.1:7401")
+}
+
+// startProxy forwards connections from an address to a target until stop is called.
+func (m *market) startProxy(address, target string) (stop func()) {
+	listener, err := socket.Listen(address)
 	if err != nil {
 		m.t.Fatal(err)
 	}
@@ -39,7 +44,7 @@ func (m *market) startBalancer() (stop func()) {
 	}
 	go func() {
 		for near, err := listener.Accept(); err == nil; near, err = listener.Accept() {
-			if far, err := socket.Dial(ctx, "127.0.0.1:7401"); err == nil {
+			if far, err := socket.Dial(ctx, target); err == nil {
 				go forward(near, far)
 				go forward(far, near)
 			}

@@ -114,8 +114,9 @@ func (m *market) startWorker(name string, addresses ...string) (stop func()) {
 	config.Name, config.Logger = name, slog.New(slog.DiscardHandler)
 	ctx, cancel := context.WithCancel(m.t.Context())
 	var running sync.WaitGroup
+	app := m.app
 	running.Go(func() {
-		if err := worker.Run(ctx, config, m.app); err != nil {
+		if err := worker.Run(ctx, config, app); err != nil {
 			m.t.Error(err)
 		}
 	})

@@ -143,6 +143,16 @@ func (c *conn) penalty(t *task) int {
 	return 0
 }
 
+// connsNamed returns the ids of the connections of a worker.
+func (p *Pool) connsNamed(name string) (ids []uint64) {
+	for _, c := range p.conns {
+		if c.Name == name {
+			ids = append(ids, c.id)
+		}
+	}
+	return ids
+}
+
 // rest makes a worker that has failed wait until the others have had a turn. One that fails quickly always looks idle,
 // and would otherwise attract most of the work.
 func (c *conn) rest(r *rotation) {

@@ -93,6 +93,7 @@ type conn struct {
 	reports    bool
 	stays      bool // set while a leaving worker wants to keep the connection
 	orphans    map[workerproto.Lane][]workerproto.Orphan
+	wanted     map[string]*wantedOrphan // by ticket
 	places     []workerproto.Places
 	placesUpTo uint64 // the latest call for which places accounts
 
@@ -484,6 +485,7 @@ func (c *conn) handle(f *workerproto.Frame) error {
 		}
 		c.pongs++
 		c.listOrphans()
+		c.reclaimOrphans()
 		c.transit, c.pinged = min(c.transit, time.Since(c.pinged)), time.Time{}
 	case workerproto.Ping, workerproto.Tasks, workerproto.Call, workerproto.Unwanted, workerproto.Claim, workerproto.Release,
 		workerproto.Fetch, workerproto.Dismiss, workerproto.Confirm, workerproto.Bye: // these only show that the worker is alive

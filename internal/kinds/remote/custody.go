@@ -29,10 +29,17 @@ type Custody struct {
 	Fence uint64
 	// Aborted is closed once the attempt's result cannot be committed, and Deposed at the end of the leadership.
 	Aborted, Deposed <-chan struct{}
+	// FailedIn names the worker in which the previous attempt has failed, or is empty. Another node may have made that attempt.
+	FailedIn string
+	// Direct is set if the function is to be handed over at its timeout.
+	Direct *Direct
+	// Unrecorded is set if a full ledger cannot record the attempt, so that the next leader takes it over even after its timeout.
+	Unrecorded bool
 
-	call      atomic.Pointer[functionCall]
-	searching atomic.Bool
-	refused   atomic.Bool
+	call       atomic.Pointer[functionCall]
+	searching  atomic.Bool
+	refused    atomic.Bool
+	handedOver atomic.Bool
 }
 
 type custodyKey struct{}
@@ -84,7 +91,7 @@ func (c *Custody) Worker() string {
 	return c.call.Load().conn.Name
 }
 
-// Refused reports whether the function was not started, because its worker was full or has left.
+// Refused reports whether the function was not started, because its worker was full, has left, or could not hand it over.
 func (c *Custody) Refused() bool { return c != nil && c.refused.Load() }
 
 // Released reports whether the worker keeps the attempt for another owner.
@@ -143,6 +150,9 @@ func (f *functionCall) release() {
 	f.released = true
 	f.conn.post(workerproto.Header{Type: workerproto.Release, Number: f.call.Number})
 	f.freeReply()
+	if f.custody.Direct != nil {
+		f.conn.keepWanted(f)
+	}
 }
 
 // forget lets the worker drop the result of a call. The caller holds the pool's mutex.

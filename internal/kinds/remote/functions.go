@@ -49,14 +49,17 @@ type RunningError struct {
 
 // Result waits until Ended is closed, and returns what [Pool.Call] would have returned without a timeout.
 func (e *RunningError) Result() (*workerproto.Result, []byte, error) {
-	select {
-	case <-e.Ended:
-	case <-e.notice:
-		e.call.tellUnwanted()
-	case <-e.deposed:
-		e.call.leaveOverdue()
+	for notice, deposed := e.notice, e.deposed; !isClosed(e.Ended); {
+		select {
+		case <-e.Ended:
+		case <-notice:
+			notice = nil
+			e.call.tellUnwanted()
+		case <-deposed:
+			deposed = nil
+			e.call.leaveOverdue()
+		}
 	}
-	<-e.Ended
 	if errors.Is(e.call.failure, errLost) {
 		e.call.conn.pool.suspects.add(e.task)
 	}
@@ -121,12 +124,15 @@ func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCa
 			custody.refused.Store(true)
 			return new(workerproto.Full()), nil, nil
 		} else if err != nil {
-			custody.refused.Store(errors.Is(err, ErrNoWorker))
+			custody.refused.Store(errors.Is(err, ErrNoWorker) || errors.Is(err, errNotMovable))
 			return nil, nil, fmt.Errorf("%w: %w", ErrNotCalled, err)
 		}
 	} else {
 		f = p.claim(t, custody, nil)
 		if f == nil {
+			if !t.suspect && !isClosed(custody.Aborted) { // it may have killed its worker, and only another node has seen that
+				p.suspects.add(t)
+			}
 			return nil, nil, errNotHeld
 		}
 		p.cfg.Logger.Info("a sink function was taken over", slog.String("sink", call.Sink), slog.String("entity", t.ref.String()), slog.String("worker", f.conn.Name))
@@ -135,7 +141,12 @@ func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCa
 		defer cancel()
 	}
 	result, reply, err := p.follow(ctx, t, f, custody)
-	custody.call.Load().conn.noteOutcome(t, result, err)
+	worker := custody.call.Load().conn
+	if custody.HandedOver() {
+		p.cfg.Logger.Info("a sink function was handed over", slog.String("sink", call.Sink), slog.String("entity", t.ref.String()), slog.String("worker", worker.Name))
+		return nil, nil, err
+	}
+	worker.noteOutcome(t, result, err)
 	if err == nil && result.Reply != nil && boundary.WorkerKilled(boundary.Function, boundary.Call{
 		App: kind.App, Sink: call.Sink, Request: call.Message.Type, Tenant: call.Tenant, Key: call.Key, Reply: reply,
 	}) {
@@ -206,6 +217,10 @@ func (p *Pool) follow(ctx context.Context, t *task, f *functionCall, custody *Cu
 		case f.hasTicket() && isClosed(custody.Aborted):
 			custody.Settle(false)
 			return nil, nil, &RunningError{Ended: f.done, Released: true, cause: errReleased}
+		case cause != nil && custody.Direct != nil:
+			custody.handedOver.Store(true)
+			custody.Settle(false)
+			return nil, nil, &RunningError{Ended: f.done, Released: true, cause: cause}
 		case cause != nil:
 			return nil, nil, &RunningError{
 				Ended: f.done, cause: cause, call: f, task: t, notice: unwanted.Notice(ctx), deposed: custody.Deposed,
@@ -218,11 +233,13 @@ func (p *Pool) follow(ctx context.Context, t *task, f *functionCall, custody *Cu
 			return f.result()
 		}
 		p.suspects.add(t)
-		if !f.hasTicket() || ctx.Err() != nil {
-			return nil, nil, errLost
+		lost := f
+		f = nil
+		if lost.hasTicket() && ctx.Err() == nil {
+			f = p.claim(t, custody, lost.conn)
 		}
-		f = p.claim(t, custody, f.conn)
 		if f == nil {
+			custody.handedOver.Store(custody.Direct != nil && custody.Direct.LedgerElsewhere) // that node may still have the worker
 			return nil, nil, errLost
 		}
 		p.suspects.clear(t)
@@ -267,7 +284,7 @@ func (f *functionCall) tellUnwanted() {
 }
 
 // leaveOverdue tells an overdue function that it is unwanted, because its leadership has ended and no Stop would reach
-// it. One with a limit also becomes an orphan, so that the next leader knows of its place.
+// it. It also becomes an orphan if the next leader takes it over, because a worker does not tell a former owner of that.
 func (f *functionCall) leaveOverdue() {
 	c := f.conn
 	c.pool.mu.Lock()
@@ -277,7 +294,7 @@ func (f *functionCall) leaveOverdue() {
 	}
 	f.unwanted, f.told = true, true
 	c.post(workerproto.Header{Type: workerproto.Unwanted, Number: f.call.Number})
-	if f.hasTicket() && c.placesOf(f.call.Function()) != nil {
+	if f.hasTicket() && (f.custody.Unrecorded || c.placesOf(f.call.Function()) != nil) {
 		f.settled = true
 		f.release()
 	}
@@ -316,11 +333,17 @@ func (p *Pool) enqueue(t *task, f *functionCall, custody *Custody) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	custody.Demand.release()
-	if d := custody.Demand; d != nil && d.SparesLast && !d.hasSpare(t.kind) {
+	if d := custody.Demand; d != nil && d.SparesLast && !d.hasSpare(t.kind, false) {
 		return ErrFull
+	}
+	if len(t.failedOn) == 0 && custody.FailedIn != "" {
+		t.failedOn = p.connsNamed(custody.FailedIn)
 	}
 	c, err := p.choose(t)
 	if err != nil {
+		return err
+	}
+	if err := c.checkDirect(f); err != nil {
 		return err
 	}
 	p.assign(t, c)

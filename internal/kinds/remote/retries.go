@@ -73,5 +73,7 @@ func (r *retries) clear(t *task) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.failedOn, r.key(t.ref, &t.steps[0]))
+	if r.failedOn != nil { // the failure may be from another node, and then there is no seed
+		delete(r.failedOn, r.key(t.ref, &t.steps[0]))
+	}
 }

@@ -18,8 +18,8 @@ type Demand struct {
 	Function workerproto.Function
 	// Kind returns the function's kind, or nil. A deploy can change it while the call waits.
 	Kind func() *Kind
-	// SparesLast keeps the call out of the last free place. Such a call does not wait for that in a queue, where it would
-	// block others: see [Demand.HasSpare].
+	// SparesLast marks a repetition beside an attempt that still runs. It must leave a place for other calls, and does not
+	// wait for that in a queue, where it would block them: see [Demand.HasSpare].
 	SparesLast bool
 
 	reserved bool // the pool's mutex protects it
@@ -35,18 +35,26 @@ func (d *Demand) IsLimited() bool {
 	return slices.ContainsFunc(d.Pool.conns, func(c *conn) bool { return c.placesOf(d.Function) != nil })
 }
 
-// HasSpare reports whether a place would still be free beside the call's own.
-func (d *Demand) HasSpare() bool {
+// HasSpare reports whether the call would leave a place that is free, or that this node knows to become free soon.
+// hasQueued says that the call has waited for its place. The free ones then do not suffice, because all nodes learn of them
+// at the same time.
+func (d *Demand) HasSpare(hasQueued bool) bool {
 	kind := d.Kind()
 	d.Pool.mu.Lock()
 	defer d.Pool.mu.Unlock()
-	return kind == nil || d.hasSpare(kind)
+	return kind == nil || d.hasSpare(kind, hasQueued)
 }
 
 // hasSpare implements HasSpare. The caller holds the pool's mutex.
-func (d *Demand) hasSpare(kind *Kind) bool {
-	free, _ := d.free(kind)
-	return free > 1
+func (d *Demand) hasSpare(kind *Kind, hasQueued bool) bool {
+	var free, timely int64
+	for _, c := range d.Pool.conns {
+		if c.runsFunctionsOf(kind) && c.takesCalls() {
+			free += int64(c.room(d.Function))
+			timely += int64(c.timelyCalls(d.Function))
+		}
+	}
+	return free+timely > 1 && (timely > 0 || !hasQueued)
 }
 
 // CountNoWorker counts a wait for a missing worker like that of a handler.
@@ -90,7 +98,7 @@ func (d *Demand) free(kind *Kind) (room int64, served bool) {
 	p := d.Pool
 	for _, c := range p.conns {
 		switch {
-		case !c.functions || c.App != kind.App || !p.runs(&c.Worker, kind.Manifest) || !c.mayKind(kind.Name):
+		case !c.runsFunctionsOf(kind):
 		case c.late || c.Leaving:
 			served = served || c.room(d.Function) == 0
 		case c.isUnintroduced():
@@ -131,6 +139,29 @@ func (d *Demand) release() {
 func (p *Pool) RoomChanged() <-chan struct{} { return p.roomChanged }
 
 // The callers of the remaining methods hold the pool's mutex.
+
+func (c *conn) runsFunctionsOf(kind *Kind) bool {
+	return c.functions && c.App == kind.App && c.pool.runs(&c.Worker, kind.Manifest) && c.mayKind(kind.Name)
+}
+
+func (c *conn) takesCalls() bool { return !c.late && !c.Leaving && !c.isUnintroduced() }
+
+// timelyCalls counts the places that this node's attempts hold within their timeout, except for repetitions that may hang.
+func (c *conn) timelyCalls(function workerproto.Function) (n int) {
+	for _, f := range c.calls {
+		switch {
+		case f.call.Function() != function || f.abandoned || f.large.size > 0: // a large reply waits without its place
+		case f.answered != nil:
+			if f.held != nil && f.held.Timeout > 0 && !f.held.InDoubt {
+				n++
+			}
+		case f.call.Number > c.placesUpTo: // the worker may still refuse it
+		case f.custody.Demand == nil || !f.custody.Demand.SparesLast:
+			n++
+		}
+	}
+	return n
+}
 
 // isUnintroduced reports whether a new worker has yet to name its limits and its orphans.
 func (c *conn) isUnintroduced() bool { return c.reports && c.pongs == 0 }

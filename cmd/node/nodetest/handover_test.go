@@ -1,0 +1,301 @@
+package nodetest_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"writ/actors/entity"
+	"writ/actors/worker"
+	"writ/internal/base/problem"
+	v1 "writ/proto/writ/testing/v1"
+	"writ/test/helpers/secured"
+	"writ/test/helpers/virtual"
+)
+
+const parksSoon = `"unknown": "park", "timeout": "5s"`
+
+func threeNodes() []string { return []string{"n1", "n2", "n3"} }
+
+// obeys is like sleeps, but stops when its call is unwanted. It returns the given error at the end of its work.
+func obeys(result error) vendor {
+	return func(call worker.SinkCall, request string) (string, error) {
+		work, _ := time.ParseDuration(request) // the tests name valid times
+		select {
+		case <-time.After(work):
+			return "paid", result
+		case <-call.Unwanted:
+			return "", errors.New("stopped")
+		}
+	}
+}
+
+// remoteCall is a purchase whose saga and ledger have different leaders.
+type remoteCall struct {
+	*market
+	id, sagaNode, ledgerNode string
+	cut                      map[string]func() // disconnects the worker from a node
+}
+
+// startRemoteCall starts three nodes, and a worker that reaches each of them through a proxy. Only n1 is never the
+// saga's or the ledger's node, so that subcommands can use it.
+func startRemoteCall(t *testing.T, prefix, settings string, sell vendor) *remoteCall {
+	t.Helper()
+	c := &remoteCall{market: startMarket(t, 3, settings, sell), sagaNode: "n2", ledgerNode: "n3", cut: map[string]func(){}}
+	var proxies []string
+	for _, name := range threeNodes() {
+		proxies = append(proxies, c.connect(name))
+	}
+	c.startWorker("w1", proxies...)
+	<-time.After(5 * time.Second) // the worker has told all nodes that it keeps its calls
+	for n := 0; c.id == ""; n++ {
+		id := fmt.Sprint(prefix, n)
+		if c.Leader(entity.To(string(purchase), id)) == c.sagaNode && c.Leader(entity.To("pay", id)) == c.ledgerNode {
+			c.id = id
+		}
+	}
+	return c
+}
+
+// connect starts the proxy of a node, and returns its address.
+func (c *remoteCall) connect(name string) string {
+	address := "127.0.0.1:750" + name[1:]
+	c.cut[name] = c.startProxy(address, "127.0.0.1:740"+name[1:])
+	return address
+}
+
+// total adds up a metric of all nodes.
+func (m *market) total(pattern string) (sum float64) {
+	m.t.Helper()
+	caller := m.Credentials.HTTP(secured.Operate)
+	defer caller.CloseIdleConnections()
+	for _, name := range threeNodes() {
+		text, err := fetch(m.t.Context(), caller, "GET", m.Credentials.URL(m.Addresses(name).HTTP)+"/metrics", "", "")
+		if err != nil {
+			m.t.Fatal(err)
+		}
+		sum += sumOf(text, pattern)
+	}
+	return sum
+}
+
+func (m *market) wantTotal(pattern string, want float64) {
+	m.t.Helper()
+	if got := m.total(pattern); got != want {
+		m.t.Errorf("%s is %v, want %v", pattern, got, want)
+	}
+}
+
+func TestASlowDirectCallStaysOnItsNode(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		c := startRemoteCall(t, "a", parks, obeys(nil))
+		c.buy(c.id, "2m")
+		<-time.After(121 * time.Second)
+		c.want(c.id, "paid", 1)
+		c.wantTotal("writ_direct_calls_total", 1)
+		if lanes := c.Audit(); lanes.Applied != 1 { // through the ledger, the answer would be a second event
+			t.Errorf("%d events were applied", lanes.Applied)
+		}
+	})
+}
+
+func TestALateReplyEndsADirectCall(t *testing.T) {
+	lanes := func(c *remoteCall, action string) {
+		writ(c.t, c.Cluster, "lanes", action, "--tenant", c.Credentials.Tenant(), "--entity", "purchase/"+c.id, "--yes")
+	}
+	// Each disturbance returns the function that ends it.
+	restart := func(c *remoteCall, name string) func() { return func() { c.Restart(name) } }
+	for name, disturb := range map[string]func(*remoteCall) func(){
+		"the lane is paused": func(c *remoteCall) func() {
+			lanes(c, "pause")
+			return func() { lanes(c, "resume") }
+		},
+		"the sink is paused": func(c *remoteCall) func() {
+			writ(c.t, c.Cluster, "sinks", "pause", "pay")
+			return func() {}
+		},
+		"the worker loses the ledger's node": func(c *remoteCall) func() {
+			c.cut[c.ledgerNode]()
+			return func() { c.connect(c.ledgerNode) }
+		},
+		"the worker loses the saga's node": func(c *remoteCall) func() {
+			c.cut[c.sagaNode]()
+			return func() { c.connect(c.sagaNode) }
+		},
+		"the saga's node is killed": func(c *remoteCall) func() {
+			c.Kill(c.sagaNode)
+			return restart(c, c.sagaNode)
+		},
+		"the ledger's node is killed": func(c *remoteCall) func() {
+			c.Kill(c.ledgerNode)
+			return restart(c, c.ledgerNode)
+		},
+		"the saga's node stops": func(c *remoteCall) func() {
+			c.terminate(c.sagaNode)
+			return restart(c, c.sagaNode)
+		},
+		"all shards split": func(c *remoteCall) func() {
+			writ(c.t, c.Cluster, "cluster", "split", "--to", "8")
+			return func() {}
+		},
+	} {
+		for _, work := range []time.Duration{30 * time.Second, 100 * time.Second} { // it ends during the disturbance, or after it
+			virtual.Run(t, fmt.Sprint(name, ", ", work), func(t *testing.T) {
+				c := startRemoteCall(t, "a", `"unknown": "park", "timeout": "20s"`, sleeps)
+				began := time.Now()
+				c.buy(c.id, work.String())
+				<-time.After(time.Second)
+				c.wantTotal("writ_direct_calls_total", 1)
+				end := disturb(c)
+				<-time.After(70*time.Second - time.Since(began))
+				end()
+				<-time.After(50 * time.Second)
+				c.want(c.id, "paid", 1)
+				c.wantTotal("writ_sink_open_calls", 0)
+				c.Audit()
+			})
+		}
+	}
+}
+
+func TestAnOverdueDirectCallStaysWantedWithoutItsLedger(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		c := startRemoteCall(t, "a", parksSoon, obeys(nil))
+		c.buy(c.id, "2m")
+		<-time.After(time.Second)
+		c.cut[c.ledgerNode]()
+		<-time.After(90 * time.Second)
+		c.connect(c.ledgerNode)
+		<-time.After(40 * time.Second)
+		c.want(c.id, "paid", 1)
+	})
+}
+
+func TestAnOverdueDirectCallCountsOnce(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		c := startRemoteCall(t, "a", parksSoon, obeys(worker.Reject("DECLINED", "")))
+		c.buy(c.id, "1m")
+		<-time.After(40 * time.Second)
+		c.wantStatus(problem.CallsUnknown, true)
+		c.wantTotal("writ_sink_open_calls", 1)
+		c.wantTotal("writ_sink_calls_total", 1)
+		c.wantTotal("writ_sink_call_seconds_count", 1)
+		<-time.After(25 * time.Second)
+		c.wantNoDoubt() // the late rejection has ended it
+		c.want(c.id, "", 1)
+		c.wantTotal("writ_sink_open_calls", 0)
+	})
+}
+
+func TestADeadlineStopsAnOverdueDirectCall(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		c := startRemoteCall(t, "urgent", parksSoon, obeys(nil))
+		c.buy(c.id, "1h")
+		<-time.After(19 * time.Second)
+		c.wantTotal("writ_sink_open_calls", 1)
+		<-time.After(5 * time.Second)
+		c.wantTotal("writ_sink_open_calls", 0)
+		c.wantNoDoubt()
+		c.Audit()
+	})
+}
+
+func TestTheLedgersNodeTakesOverACallWhoseWorkerLosesItsNode(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		c := startRemoteCall(t, "a", repeats, obeys(nil))
+		c.buy(c.id, "1m")
+		<-time.After(time.Second)
+		c.cut[c.sagaNode]()
+		<-time.After(50 * time.Second)
+		c.connect(c.sagaNode)
+		<-time.After(20 * time.Second)
+		c.want(c.id, "paid", 1)
+	})
+}
+
+func TestTheRetryOfADirectCallTriesAnotherWorker(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		m := startMarket(t, 3, repeats, sleeps)
+		m.startWorker("healthy")
+		var mu sync.Mutex
+		failures := map[string]int{}
+		pay := entity.NewSink[*v1.Told, *v1.Told](purchase, "pay", `{"worker": {`+repeats+`}}`)
+		m.app.Functions = []worker.SinkFunction{m.app.Functions[1], worker.Function(pay, func(_ context.Context, call worker.SinkCall, _ *v1.Told) (*v1.Told, error) {
+			mu.Lock()
+			defer mu.Unlock()
+			failures[call.Source.ID]++
+			return nil, errors.New("broken")
+		})}
+		m.startWorker("broken")
+		<-time.After(5 * time.Second)
+		for n := range 30 {
+			id := fmt.Sprint("a", n)
+			m.buy(id, "0s")
+			<-time.After(5 * time.Second)
+			m.want(id, "paid", 1)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		if counts := slices.Collect(maps.Values(failures)); len(counts) < 5 || slices.Max(counts) > 1 {
+			t.Errorf("the broken worker had these attempts: %v", failures)
+		}
+	})
+}
+
+// More calls time out than their ledger can record, and its leader changes before they reply.
+func TestACrowdOfOverdueDirectCallsEnds(t *testing.T) {
+	for _, moves := range []bool{false, true} {
+		virtual.Run(t, fmt.Sprint("moves=", moves), func(t *testing.T) {
+			const crowd = 500
+			m := startMarket(t, 3, parksSoon, sleeps)
+			m.startWorker("w1")
+			<-time.After(5 * time.Second)
+			var buying sync.WaitGroup
+			for n := range crowd {
+				buying.Go(func() { m.buy(fmt.Sprint("crowd", n), "90s") })
+			}
+			buying.Wait()
+			<-time.After(40 * time.Second)
+			running := m.total("writ_sink_open_calls")
+			if running < 450 || running > crowd { // a node without a free slot leaves a few to wait for the ledger
+				t.Errorf("%v slots are in use", running)
+			}
+			m.wantTotal("writ_sink_calls_total", running)
+			if moves {
+				writ(t, m.Cluster, "cluster", "drain", m.Leader(entity.To("pay", "crowd")))
+			}
+			<-time.After(3 * time.Minute)
+			for n := range crowd {
+				m.want(fmt.Sprint("crowd", n), "paid", 1)
+			}
+			m.wantTotal("writ_sink_open_calls", 0)
+			m.Audit()
+		})
+	}
+}
+
+func TestHungDirectCallsDoNotFloodTheirWorker(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		m := startMarket(t, 3, parksSoon, func(worker.SinkCall, string) (string, error) {
+			<-t.Context().Done()
+			return "", errors.New("stopped")
+		})
+		m.startWorker("w1")
+		for round := range 6 {
+			<-time.After(10 * time.Second)
+			var buying sync.WaitGroup
+			for n := range 150 {
+				buying.Go(func() { m.buy(fmt.Sprint("crowd", 150*round+n), "") })
+			}
+			buying.Wait()
+		}
+		if direct := m.total("writ_direct_calls_total"); direct > 600 {
+			t.Errorf("%v hung calls were begun directly", direct)
+		}
+	})
+}

@@ -1,0 +1,133 @@
+package combined
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"strings"
+	"time"
+
+	"writ/actors/entity"
+	"writ/actors/worker"
+	v1 "writ/proto/writ/combined/v1"
+	nodev1 "writ/proto/writ/node/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// An opinion is a prompt for the sink "expert". Its function has no limits, so sagas call it directly on any node. It
+// cannot be repeated, and often replies after its timeout.
+
+const (
+	expertSink    = "expert"
+	opinionPrefix = promptPrefix + "-opinion"
+	expertTimeout = 3 * time.Second
+	// lateReplyTime is how long a healthy cluster may take to give a late reply to its saga.
+	lateReplyTime = 15 * time.Second
+)
+
+func isOpinion(cause string) bool { return strings.HasPrefix(cause, opinionPrefix) }
+
+func declareExpert() entity.Sink[*v1.Desk, *v1.Do, *v1.Mark] {
+	return entity.NewSink[*v1.Do, *v1.Mark](agentKind, expertSink, fmt.Sprintf(`{"worker": {"unknown": "park", "timeout": %q}}`, expertTimeout))
+}
+
+// advise is the sink's function. It goes on when it is unwanted, so that every run has an effect.
+func (g *agents) advise(_ context.Context, call worker.SinkCall, request *v1.Do) (*v1.Mark, error) {
+	p, run := g.prompt(request.GetCause()), &functionRun{attempt: call.Attempt, began: time.Now()}
+	g.mu.Lock()
+	if len(p.runs) == 0 {
+		close(p.started)
+	} else {
+		g.w.report(violated("a function without a key window runs at most once", "%s has attempt %d", p.cause, call.Attempt))
+	}
+	p.runs = append(p.runs, run)
+	g.mu.Unlock()
+	<-time.After(p.takes)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	run.ended = time.Now()
+	return &v1.Mark{Cause: p.cause}, nil
+}
+
+// consult asks for an opinion, and requires that the function's reply reaches the saga.
+func (g *agents) consult(u *user) {
+	w := g.w
+	p := g.newPrompt(opinionPrefix)
+	p.takes = pick(u.Rand, 0, time.Second, expertTimeout, 2*expertTimeout, 5*expertTimeout, longCall)
+	w.submit(p.request, stopTime)
+	select {
+	case <-u.stop:
+		return
+	case <-time.After(longCall):
+		return
+	case <-p.started:
+	}
+	replied := time.Now().Add(p.takes)
+	if !u.wait(p.takes + lateReplyTime) {
+		return
+	}
+	desk, _, err := get(w, agentKind, p.Tenant, p.ID)
+	g.mu.Lock()
+	handedOver := p.overdue
+	g.mu.Unlock()
+	switch {
+	case err != nil:
+	case desk.GetApproved()[p.cause] == 0 && g.mustHaveArrived(p, replied):
+		w.report(violated("a late reply ends its call", "%s has replied after %v", p.cause, p.takes))
+	case desk.GetApproved()[p.cause] == 1 && handedOver && p.takes >= 2*expertTimeout:
+		w.count(lateReplyTaken)
+	}
+}
+
+// mustHaveArrived reports whether nothing can have lost or delayed a reply. A node that was lost earlier excuses nothing,
+// because the worker keeps the call.
+func (g *agents) mustHaveArrived(p *prompt, replied time.Time) bool {
+	w := g.w
+	keptWorker := !w.was(workersDown|rolledBack, p.issuedAt, time.Now()) && len(w.deploysSince(p.issuedAt.Add(-recoveryTime))) == 1
+	return keptWorker && g.calmSince(replied)
+}
+
+var handoverLine = regexp.MustCompile(`msg="a sink function was handed over".*(` + opinionPrefix + `\d+)`)
+
+// noteHandover records the handover that a line of a node's log reports, if any.
+func (g *agents) noteHandover(line []byte) {
+	found := handoverLine.FindSubmatch(line)
+	if found == nil {
+		return
+	}
+	g.w.count(directCallHandedOver)
+	p := g.prompt(string(found[1]))
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	p.overdue = true
+}
+
+// settleOpinions settles the unknown calls by the expert's books, once no reply is under way.
+func (g *agents) settleOpinions(lanes []*nodev1.LaneInfo) {
+	if !stuckFor(lanes, "settle "+expertSink) {
+		return
+	}
+	if strings.Contains(g.w.writ("sinks", "settle", expertSink).stderr, "whose record is lost") {
+		g.w.writ("lanes", "replay", "--destination", expertSink, "--reason", "UNKNOWN_EFFECT", "--yes")
+	}
+	calls, _ := list[sinkv1.Call](g.w, "sinks", "settle", expertSink) // the next repair lists them again
+	for _, call := range calls {
+		if verdict := g.verdict(g.prompt(call.GetSourceId())); verdict != nil {
+			g.w.writ(append([]string{"sinks", "settle", expertSink, call.GetEventId()}, verdict...)...)
+		}
+	}
+}
+
+// verdict returns the flags that settle an opinion, or nil if it is too early for that.
+func (g *agents) verdict(p *prompt) []string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch {
+	case len(p.runs) == 0:
+		p.stoppedAt = time.Now()
+		return []string{"--failed"}
+	case p.runs[0].ended.IsZero() || time.Since(p.runs[0].ended) < 2*lateReplyTime:
+		return nil
+	}
+	return []string{"--happened", "--reply", fmt.Sprintf(`{"cause": %q}`, p.cause)}
+}
