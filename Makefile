@@ -425,16 +425,42 @@ peers: build wallets ## Writ in turns with PostgreSQL, Redis, etcd, JetStream, D
 	@dist/peers $(PEERS)
 	@$(if $(PEERS),,if [ "$$(id -u)" = 0 ]; then $(MAKE) peers-restate; else echo 'SKIP Restate: its network namespace needs root'; fi)
 
-.PHONY: peers-restate
-peers-restate: build ## The order in Go, Python and TypeScript workers in turns with Restate, on a quiet machine; needs root
-	@scripts/install-tool restate-server python-restate npm-restate node-template tsc-newest
-	rm -rf dist/sagas
-	cp -R examples/sagas/typescript dist/sagas
-	cp -R sdk/typescript/src/. dist/sagas/src/writ
-	bin/tsc-newest -p dist/sagas
-	go build -o dist/sagas/ ./examples/sagas/worker
+# $(call saga-workers,checkout,output) builds the order's workers in Go and TypeScript.
+define saga-workers
+rm -rf $(2)
+cp -R $(1)/examples/sagas/typescript $(2)
+cp -R $(1)/sdk/typescript/src/. $(2)/src/writ
+bin/tsc-newest -p $(2)
+go build -C $(1) -o '$(CURDIR)/$(2)/' ./examples/sagas/worker
+endef
+
+.PHONY: peers-programs
+peers-programs: build
+	@scripts/install-tool python-template node-template tsc-newest
+	$(call saga-workers,.,dist/sagas)
 	go build -C test/bench/peers -mod=mod -o '$(CURDIR)/dist/peers' .
+
+.PHONY: peers-restate
+peers-restate: peers-programs ## The order in Go, Python and TypeScript workers in turns with Restate, on a quiet machine; needs root
+	@scripts/install-tool restate-server python-restate npm-restate
 	@dist/peers -restate $(PEERS)
+
+.PHONY: peers-versions
+peers-versions: peers-programs dist/release/$(RELEASE) ## Orders and commands at the same time as the last release, on a quiet machine
+	@dist/peers -versions $(PEERS)
+
+# dist/release has the last release's binary, workers and Python library, at their paths in a checkout.
+dist/release/$(RELEASE):
+	@git cat-file -e '$(RELEASE)^{commit}' || { echo 'this clone lacks the last release: run "git fetch --unshallow"'; exit 1; }
+	@scripts/install-tool tsc-newest
+	rm -rf dist/release
+	mkdir -p dist/release/source dist/release/dist
+	git archive $(RELEASE) | tar -x -C dist/release/source
+	git archive $(RELEASE) sdk/python examples/sagas/python | tar -x -C dist/release
+	go build -C dist/release/source -ldflags '-s -w' -o ../dist/writ ./cmd/node
+	$(call saga-workers,dist/release/source,dist/release/dist/sagas)
+	rm -rf dist/release/source
+	touch $@
 
 .PHONY: peers-workers
 peers-workers: ## Kinds in Go, Python and Node.js workers in turns with compiled ones and PostgreSQL, on a quiet machine

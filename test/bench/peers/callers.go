@@ -107,7 +107,7 @@ func (h httpCaller) call(ctx context.Context, method, path, key, body string) (t
 type goCaller struct{ client *client.Client }
 
 func viaGo(ctx context.Context, r *run) (caller, error) {
-	c, err := client.New(client.Config{Addresses: r.grpc})
+	c, err := client.New(r.credentials.goClient(r.grpc))
 	if err == nil {
 		context.AfterFunc(ctx, func() { _ = c.Close() })
 	}

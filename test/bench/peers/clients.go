@@ -4,10 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
-	"path/filepath"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 )
 
 // These name the rows of -clients and their loads. The program is test/bench/wallet.
@@ -27,20 +24,18 @@ func clientRows() []row { return []row{{measure: eachClient}} }
 // eachClient runs each load on a cluster of each version, one directly after the other, because the speed of a
 // virtual machine drifts within a minute. It has only further figures.
 func eachClient(ctx context.Context, r *run) (none figures, err error) {
-	old := *r
+	old, err := r.second()
+	if err != nil {
+		return none, err
+	}
+	defer old.stop()
 	r.server, old.server = r.wallet, r.wallet+"-release"
-	old.dir, old.port = filepath.Join(r.dir, "release"), r.port+20
-	defer func() { r.processes = append(r.processes, old.processes...) }()
 	var loads [2]*load
 	var audits [2]func() error
-	var starting errgroup.Group
-	for i, cluster := range []*run{r, &old} {
-		starting.Go(func() (err error) {
-			loads[i], audits[i], err = loadOnWrit(ctx, cluster, 3, 0)
-			return err
-		})
-	}
-	err = starting.Wait()
+	err = onBoth(func(i int) (err error) {
+		loads[i], audits[i], err = loadOnWrit(ctx, []*run{r, old}[i], 3, 0)
+		return err
+	})
 	// both does nothing after an error.
 	both := func(name string, via connect, reads float64) {
 		for _, i := range rand.Perm(len(loads)) {

@@ -22,6 +22,8 @@ const (
 	p99       // ms
 	processor // seconds of all servers for 1,000 calls
 	longest   // ms
+	commits   // of entities, for each call; only with -versions
+	memory    // MiB of all nodes at their peaks; only with -versions
 	figureCount
 )
 
@@ -130,7 +132,11 @@ func compare(ctx context.Context, o options, rows []row, w io.Writer) error {
 	}
 	caption := fmt.Sprintf("Medians of %d rounds of %s after %s of warm-up, with %d entities, on %d cores.",
 		o.rounds, o.duration, o.warmup, o.entities, runtime.NumCPU())
-	_, err := io.WriteString(w, caption+"\n\n"+all.table(rows, slices.Sorted(maps.Keys(suffixes)))+verdicts)
+	table := all.table(rows, slices.Sorted(maps.Keys(suffixes)))
+	if o.versions {
+		table = all.pairTable(rows)
+	}
+	_, err := io.WriteString(w, caption+"\n\n"+table+verdicts)
 	if o.plot != "" && ctx.Err() == nil {
 		errs = append(errs, all.plot(o.plot, caption))
 	}
@@ -146,6 +152,11 @@ func (r results) spread(name string, figure int) (least, median, most float64) {
 	for _, f := range r[name] {
 		v = append(v, f[figure])
 	}
+	return spreadOf(v)
+}
+
+// spreadOf sorts the values. It is NaN if there are none.
+func spreadOf(v []float64) (least, median, most float64) {
 	if len(v) == 0 {
 		v = append(v, math.NaN())
 	}

@@ -70,13 +70,18 @@ func (l *load) all(ctx context.Context, via caller, audit func() error) (command
 
 // measure runs the clients once. The given share of their calls are reads, of accounts that exist.
 func (l *load) measure(ctx context.Context, via caller, reads float64) (figures, error) {
+	return l.measureFrom(ctx, via, reads, time.Now().Add(l.warmup))
+}
+
+// measureFrom is like [load.measure], with a warm-up that ends at the given time.
+func (l *load) measureFrom(ctx context.Context, via caller, reads float64, from time.Time) (figures, error) {
 	var existing []int
 	for i := range l.versions {
 		if l.versions[i].Load() > 0 {
 			existing = append(existing, i)
 		}
 	}
-	before, from, next := l.processorSeconds(), time.Now().Add(l.warmup), pacer(l.rate)
+	before, next := l.processorSeconds(), pacer(l.rate)
 	all := make([]loadClient, l.clients)
 	running, calls := errgroup.WithContext(ctx)
 	for i := range all {

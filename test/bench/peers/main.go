@@ -1,7 +1,7 @@
 // Command peers measures Writ in turns with what one would build instead: a gRPC service
 // on PostgreSQL, Redis, etcd, NATS JetStream or a bare log, and a saga on DBOS or Restate. It prints the
 // tables of docs/reference/performance.md. Run it with "make peers", on Linux and on a quiet machine.
-// "peers aged" measures old data instead, and has options of its own.
+// "peers -versions" compares with the last release. "peers aged" measures old data instead, and has options of its own.
 //
 // It is a module of its own, so that Writ does not depend on the servers linked in here.
 package main
@@ -50,6 +50,8 @@ type options struct {
 	clients          bool
 	transfers        bool
 	restate          bool
+	versions         bool
+	release          string
 	partitions       int
 	wallet           string
 	orderNode        string
@@ -95,7 +97,9 @@ func main() {
 	flag.BoolVar(&o.transfers, "transfers", false, "measure transfers between random entities, in turns with the last release")
 	flag.BoolVar(&o.clients, "clients", false, "measure the Go client, a generated gRPC client and HTTP, in turns with the last release; changes the defaults to -entities 100000 -duration 15s")
 	flag.BoolVar(&o.restate, "restate", false, "measure orders in one worker, in turns with Restate; needs root, and changes the defaults to -warmup 4s -duration 5s")
-	flag.IntVar(&o.partitions, "partitions", 2, "with -restate, its partitions and Writ's shards")
+	flag.IntVar(&o.partitions, "partitions", 2, "with -restate, the partitions or shards of a single node")
+	flag.BoolVar(&o.versions, "versions", false, "measure orders and commands at the same time as the last release; changes the defaults to -warmup 4s -duration 15s")
+	flag.StringVar(&o.release, "release", "dist/release", "with -versions, a checkout of the last release that has dist/writ and dist/sagas; \".\" is the control")
 	flag.StringVar(&o.wallet, "wallet", "dist/wallet", "the binary of test/bench/wallet; that of the last release has the suffix -release")
 	flag.StringVar(&o.orderNode, "ordernode", "dist/ordernode", "the binary of test/bench/ordernode")
 	flag.StringVar(&o.plot, "plot", "", "measure only Writ and its alternatives, and draw the medians in this SVG `file`")
@@ -132,6 +136,10 @@ func main() {
 		o.warmup, o.duration, rows = 4*time.Second, 5*time.Second, restateRows() // Node.js compiles for some seconds
 		flag.Parse()
 	}
+	if o.versions {
+		o.warmup, o.duration, rows = 4*time.Second, 15*time.Second, versionRows()
+		flag.Parse()
+	}
 	entities = o.entities
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := compareOnNetwork(ctx, o, rows)
@@ -146,8 +154,8 @@ func compareOnNetwork(ctx context.Context, o options, rows []row) (err error) {
 	switch {
 	case o.delay < 0 || o.rate < 0:
 		return errors.New("-delay and -rate must not be negative")
-	case o.restate && o.delay > 0:
-		return errors.New("-restate runs one node, so it takes no -delay")
+	case (o.restate || o.versions) && o.delay > 0:
+		return errors.New("-restate and -versions run on loopback, so they take no -delay")
 	case (o.restate || o.delay > 0) && os.Getenv(isolatedEnv) == "":
 		return isolate(ctx)
 	case o.restate:

@@ -46,7 +46,7 @@ type agedShop struct {
 
 func openAgedShop(ctx context.Context, binary string, grpc, web []string, inWorker bool) (_ aged.Shop, err error) {
 	s := &agedShop{
-		caller: &shopCaller{routes: writRoutes(), client: pooledClient(), addresses: web, placed: map[string]order{}},
+		caller: &shopCaller{routes: writRoutes(), scheme: "http", client: pooledClient(), addresses: web, placed: map[string]order{}},
 		vendor: startVendor(false),
 	}
 	sink := fmt.Sprintf(`{"http": {"url": %q, "key_window": "24h"}}`, s.vendor.server.URL)

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -82,7 +83,7 @@ func openShop(ctx context.Context, r *run, start startShop, api routes, v *vendo
 	if err != nil {
 		return nil, nil, err
 	}
-	shop := &shopCaller{routes: api, client: pooledClient(), addresses: addresses, placed: map[string]order{}}
+	shop := &shopCaller{routes: api, scheme: r.credentials.scheme(), client: r.credentials.httpClient(), addresses: addresses, placed: map[string]order{}}
 	return l, shop, wait.Poll(ctx, "stock the items", shop.fill)
 }
 
@@ -117,15 +118,23 @@ func shopInWorker(ctx context.Context, r *run, nodes int, worker process.Command
 	if err != nil {
 		return nil, nil, err
 	}
-	deploy := process.Command{Args: append([]string{r.server, "deploy", "--addr", r.grpc[0], "--"}, worker.Args...), Env: worker.Env}
-	worker.Env = append(worker.Env, "WRIT_URL=http://"+strings.Join(r.http, ",http://"))
+	deploy := process.Command{
+		Args: append([]string{r.server, "deploy", "--addr", r.grpc[0], "--"}, worker.Args...),
+		Env:  slices.Concat(worker.Env, r.credentials.env(adminRole)),
+	}
+	scheme := r.credentials.scheme() + "://"
+	worker.Env = slices.Concat(worker.Env, r.credentials.env(workerRole), []string{"WRIT_URL=" + scheme + strings.Join(r.http, ","+scheme)})
 	if _, err := r.start(worker); err != nil {
 		return nil, nil, err
 	}
 	if _, err := process.Run(ctx, deploy); err != nil {
 		return nil, nil, err
 	}
-	return l, r.http, defineShopSinks(ctx, r, "{}")
+	definition := "{}"
+	if r.credentials != nil {
+		definition = fmt.Sprintf(`{"tenants": [%q]}`, tenant)
+	}
+	return l, r.http, defineShopSinks(ctx, r, definition)
 }
 
 // ordersOnWrit starts a cluster, and returns a load of orders for it.
@@ -143,7 +152,8 @@ func ordersOnWrit(ctx context.Context, r *run, nodes int) (*load, error) {
 // defineShopSinks gives both of the order's sinks the same definition.
 func defineShopSinks(ctx context.Context, r *run, definition string) error {
 	sinks := strings.NewReader(fmt.Sprintf(`{"payments": %s, "carrier": %[1]s}`, definition))
-	_, err := process.Run(ctx, process.Command{Args: []string{r.server, "sinks", "set", "--addr", r.grpc[0], "-f", "-"}, Input: sinks})
+	args := []string{r.server, "sinks", "set", "--addr", r.grpc[0], "-f", "-"}
+	_, err := process.Run(ctx, process.Command{Args: args, Env: r.credentials.env(adminRole), Input: sinks})
 	return err
 }
 
@@ -185,6 +195,7 @@ func writRoutes() routes { return routes{"/v1/", http.MethodGet, ""} }
 // shopCaller places orders over HTTP. Each request goes to a random address.
 type shopCaller struct {
 	routes
+	scheme    string
 	client    *http.Client
 	addresses []string
 
@@ -193,7 +204,7 @@ type shopCaller struct {
 }
 
 func (s *shopCaller) url(path string) string {
-	return "http://" + s.addresses[rand.IntN(len(s.addresses))] + s.prefix + path
+	return s.scheme + "://" + s.addresses[rand.IntN(len(s.addresses))] + s.prefix + path
 }
 
 // fill stocks every item.

@@ -40,9 +40,10 @@ func peer(name string, start func(*run) (endpoints []string, err error)) func(co
 	}
 }
 
-// dial returns a gRPC connection with default settings, which lasts until ctx ends.
-func dial(ctx context.Context, address string) (*grpc.ClientConn, error) {
-	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy())
+// dial returns a gRPC connection, which lasts until ctx ends. Without options, it has default settings and no TLS.
+func dial(ctx context.Context, address string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
+	defaults := []grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy()}
+	conn, err := grpc.NewClient("passthrough:///"+address, append(defaults, options...)...)
 	if err == nil {
 		context.AfterFunc(ctx, func() { _ = conn.Close() })
 	}

@@ -13,23 +13,28 @@ import (
 	"time"
 
 	"writ/internal/tools/process"
+	nodev1 "writ/proto/writ/node/v1"
 )
 
 // run is one measurement, with new processes and an empty directory.
 type run struct {
 	options
-	server     string // the binary of Writ's nodes
-	nodeFlags  []string
-	log        string // the file with the output of all servers
-	processes  []*process.Process
-	postgres   *process.Process
-	grpc, http []string           // the addresses of Writ's nodes
-	further    map[string]figures // of the loads after the first, by the suffix of their names
+	server      string // the binary of Writ's nodes
+	checkout    string // the directory with the workers and their libraries
+	nodeFlags   []string
+	credentials *credentials // nil for an open cluster
+	log         string       // the file with the output of all servers
+	processes   []*process.Process
+	postgres    *process.Process
+	nodes       []*process.Process        // those of Writ
+	admin       nodev1.AdminServiceClient // nil for other systems
+	grpc, http  []string                  // the addresses of Writ's nodes
+	further     map[string]figures        // of the loads after the first, by the suffix of their names
 }
 
 // runOnce returns the figures of a row's loads, by the suffix of their names.
 func runOnce(ctx context.Context, o options, row row) (f map[string]figures, err error) {
-	r := &run{options: o, server: o.writ, further: map[string]figures{}}
+	r := &run{options: o, server: o.writ, checkout: ".", further: map[string]figures{}}
 	if r.dir, err = os.MkdirTemp(o.dir, "writ-peers-"); err != nil {
 		return f, err
 	}

@@ -21,6 +21,8 @@ func (r results) targets(o options) []target {
 	switch {
 	case o.restate:
 		return r.restateTargets()
+	case o.versions:
+		return r.versionTargets(o.rate)
 	case o.workers:
 		return r.workerTargets()
 	case o.clients:

@@ -15,6 +15,7 @@ import (
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/process"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/test/bench/peers/metrics"
 )
 
 // writ measures a cluster of processes with default settings, by "writ bench".
@@ -49,11 +50,12 @@ func loadOnWrit(ctx context.Context, r *run, nodes, payload int) (l *load, audit
 	if r.grpc, err = startWrit(ctx, r, nodes); err != nil {
 		return nil, nil, err
 	}
-	conn, err := dial(ctx, r.grpc[0])
+	conn, err := dial(ctx, r.grpc[0], r.credentials.adminOptions()...)
 	if err != nil {
 		return nil, nil, err
 	}
 	admin, l := nodev1.NewAdminServiceClient(conn), newLoad(r, payload)
+	r.admin = admin
 	l.settle = func(ctx context.Context, commandsPerSecond float64) error {
 		pending, err := adminclient.PendingEvents(ctx, admin)
 		if float64(pending) > max(2*commandsPerSecond, 100) { // acknowledgements alone can lag by a second
@@ -120,16 +122,51 @@ func startWrit(ctx context.Context, r *run, nodes int, prefix ...string) (addres
 	layout := process.Layout("peers", r.dir, addrs)
 	for i, n := range layout {
 		addresses, r.http = append(addresses, n.GRPC), append(r.http, n.HTTP)
-		if _, err := r.start(process.Command{Args: slices.Concat(r.on(i), []string{r.server}, prefix, n.Args("--http-api", "on"), r.nodeFlags)}); err != nil {
+		args := slices.Concat(r.on(i), []string{r.server}, prefix, n.Args("--http-api", "on"), r.nodeFlags)
+		node, err := r.start(process.Command{Args: args, Env: r.credentials.nodeEnv(n.ID)})
+		if err != nil {
 			return nil, err
 		}
+		r.nodes = append(r.nodes, node)
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	for i, p := range r.processes[len(r.processes)-nodes:] {
+	for i, p := range r.nodes {
 		if err := p.Await(ctx, 50*time.Millisecond, layout[i].Ready); err != nil {
 			return nil, err
 		}
 	}
 	return addresses, nil
+}
+
+// auditNodes runs Writ's own audit. It does nothing for other systems.
+func (r *run) auditNodes(ctx context.Context) error {
+	if r.admin == nil {
+		return nil
+	}
+	report, err := adminclient.Audit(ctx, r.admin, time.Minute)
+	if err == nil && !report.OK {
+		return fmt.Errorf("audit: %+v", report)
+	}
+	return err
+}
+
+// metric returns the sum of a metric over all nodes.
+func (r *run) metric(ctx context.Context, name string) (float64, error) {
+	web := r.credentials.httpClient()
+	defer web.CloseIdleConnections()
+	scrapes, err := metrics.Scrape(ctx, web, r.credentials.scheme(), r.http)
+	return scrapes.Sum(name), err
+}
+
+// peakMemory returns the sum of the nodes' peak resident memory, in MiB.
+func (r *run) peakMemory() (sum float64, _ error) {
+	for _, node := range r.nodes {
+		kib, err := process.Stat(node.PID(), "status", "VmHWM")
+		if err != nil {
+			return 0, err
+		}
+		sum += kib / 1024
+	}
+	return sum, nil
 }

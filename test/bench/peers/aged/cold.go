@@ -83,7 +83,7 @@ func (w *writ) awaitCleanup(ctx context.Context, window time.Duration) (gone rem
 		if err != nil {
 			return gone, err
 		}
-		now := removals{m.sum(timelinesRemoved), m.sum(lanesRemoved), m.sum(marksRemoved), m.sum(ledgersRemoved)}
+		now := removals{m.Sum(timelinesRemoved), m.Sum(lanesRemoved), m.Sum(marksRemoved), m.Sum(ledgersRemoved)}
 		if now != gone {
 			gone = now
 			end = time.Now().Add(max(time.Until(end), window/3))

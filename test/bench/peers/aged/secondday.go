@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"writ/internal/base/problem"
+	"writ/test/bench/peers/metrics"
 )
 
 const (
@@ -192,13 +193,13 @@ func (w *writ) follow(ctx context.Context, counter string, limit time.Duration) 
 	workBefore, workErr := w.work()
 	first, err := w.scrape(ctx)
 	last := first
-	for err == nil && last.sum(counter) < float64(w.setup.orders) && time.Since(began) < limit {
+	for err == nil && last.Sum(counter) < float64(w.setup.orders) && time.Since(began) < limit {
 		if err = sleep(ctx, time.Second); err == nil {
 			last, err = w.scrape(ctx)
 		}
 	}
 	workAfter, afterErr := w.work()
-	return progress{last.sum(counter) - first.sum(counter), workAfter.Reads - workBefore.Reads, time.Since(began).Seconds()}, errors.Join(err, workErr, afterErr)
+	return progress{last.Sum(counter) - first.Sum(counter), workAfter.Reads - workBefore.Reads, time.Since(began).Seconds()}, errors.Join(err, workErr, afterErr)
 }
 
 // readsBeyond returns the disk reads for each item that the control does not explain.
@@ -248,7 +249,7 @@ func rush(ctx context.Context, c *cluster, period, window time.Duration) (figure
 	warmup := min(c.warmup, period/2)
 	c.warmup = 2 * period
 	var inFirst atomic.Int64
-	var atEnd scrapes
+	var atEnd metrics.Scrapes
 	scraped := make(chan error, 1)
 	began := time.Now()
 	defer time.AfterFunc(3*period-time.Second, func() { // an idle node would catch up
@@ -268,9 +269,9 @@ func rush(ctx context.Context, c *cluster, period, window time.Duration) (figure
 	}
 	err = errors.Join(err, <-scraped)
 	f[firstWindow] = float64(inFirst.Load()) / (period - warmup).Seconds()
-	f[removed] = atEnd.sum(timelinesRemoved)
-	f[cleanupLag] = slices.Max(append(atEnd.values("writ_cleanup_lag_seconds"), 0))
-	lanes := min(atEnd.sum(lanesRemoved), atEnd.sum(marksRemoved))
+	f[removed] = atEnd.Sum(timelinesRemoved)
+	f[cleanupLag] = slices.Max(append(atEnd.Values("writ_cleanup_lag_seconds"), 0))
+	lanes := min(atEnd.Sum(lanesRemoved), atEnd.Sum(marksRemoved))
 	if f[cleanupLag] > window.Seconds() || window == period && min(f[removed], lanes) < float64(inFirst.Load()) {
 		err = errors.Join(err, fmt.Errorf("the cleanup falls behind by %.0f s: it has removed %.0f timelines and %.0f lanes, and the first window had %d sagas",
 			f[cleanupLag], f[removed], lanes, inFirst.Load()))

@@ -22,6 +22,7 @@ import (
 	"writ/internal/tools/process"
 	nodev1 "writ/proto/writ/node/v1"
 	testingv1 "writ/proto/writ/testing/v1"
+	"writ/test/bench/peers/metrics"
 )
 
 const (
@@ -191,7 +192,7 @@ func (w *writ) inspect(ctx context.Context) (c condition, _ error) {
 	}
 	nodes, err := w.scrape(ctx)
 	for _, m := range nodes {
-		c.mergeBytes = max(c.mergeBytes, scrapes{m}.sum(mergeGauge))
+		c.mergeBytes = max(c.mergeBytes, metrics.Scrapes{m}.Sum(mergeGauge))
 	}
 	return c, err
 }
@@ -205,36 +206,8 @@ func (w *writ) problems(ctx context.Context) (codes []string, _ error) {
 	return codes, err
 }
 
-// scrapes holds the metrics of each node.
-type scrapes []string
-
-func (w *writ) scrape(ctx context.Context) (all scrapes, _ error) {
-	for _, address := range w.http {
-		metrics, err := process.Get(ctx, process.DirectClient(), "http://"+address+"/metrics")
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, metrics)
-	}
-	return all, nil
-}
-
-// values returns the values of a metric, whose name may include its labels.
-func (s scrapes) values(name string) (values []float64) {
-	for line := range strings.Lines(strings.Join(s, "\n")) {
-		if strings.HasPrefix(line, name+" ") || strings.HasPrefix(line, name+"{") {
-			value, _ := strconv.ParseFloat(strings.TrimSpace(line[strings.LastIndexByte(line, ' '):]), 64)
-			values = append(values, value)
-		}
-	}
-	return values
-}
-
-func (s scrapes) sum(name string) (sum float64) {
-	for _, value := range s.values(name) {
-		sum += value
-	}
-	return sum
+func (w *writ) scrape(ctx context.Context) (metrics.Scrapes, error) {
+	return metrics.Scrape(ctx, process.DirectClient(), "http", w.http)
 }
 
 func (w *writ) fill(ctx context.Context) error {

@@ -1,0 +1,231 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// These name the rows of "make peers-versions".
+const (
+	onThreeNodes  = "three nodes"
+	onOneNode     = "one node"
+	afterWindow   = ", after a window of 10 s"
+	plainCommands = "plain commands on three nodes"
+	withOneClient = "one client on three nodes"
+	onThisVersion = ", " + thisVersion
+)
+
+// shortWindow is the idempotency window of the row that measures orders beside their cleanup.
+const shortWindow = 10 * time.Second
+
+// prepare starts a cluster. It returns its load, that load's client, and the audit that must pass afterwards.
+type prepare func(ctx context.Context, r *run) (l *load, via caller, audit func() error, _ error)
+
+func versionRows() []row {
+	rows := []row{
+		{onThreeNodes + inGo, together(securedOrders(golang(), 3))},
+		{onThreeNodes + inGo + afterWindow, together(besideCleanup(securedOrders(golang(), 3)))},
+		{onThreeNodes + inPython, together(securedOrders(python(), 3))},
+		{onOneNode + inGo, together(securedOrders(golang(), 1))},
+		{plainCommands, together(securedCommands)},
+	}
+	for _, l := range languages() {
+		rows = append(rows, row{l.oneClientRow(), together(fromOneClient(securedOrders(l, 3)))})
+	}
+	return rows
+}
+
+func (l language) oneClientRow() string { return withOneClient + ", " + l.name + " worker" }
+
+// together measures a cluster of this version and one of the last release at the same time, so that a change in the
+// machine's speed affects both. It has only further figures.
+func together(start prepare) func(context.Context, *run) (figures, error) {
+	return func(ctx context.Context, r *run) (none figures, _ error) {
+		old, err := r.second()
+		if err != nil {
+			return none, err
+		}
+		defer old.stop()
+		old.server, old.checkout = filepath.Join(r.release, "dist/writ"), r.release
+		clusters := [2]*run{r, old}
+		var loads [2]*load
+		var callers [2]caller
+		var audits [2]func() error
+		if err := onBoth(func(i int) (err error) {
+			loads[i], callers[i], audits[i], err = start(ctx, clusters[i])
+			return err
+		}); err != nil {
+			return none, err
+		}
+		var measured [2]figures
+		from := time.Now().Add(r.warmup)
+		err = onBoth(func(i int) (err error) {
+			if measured[i], err = loads[i].measureNodes(ctx, callers[i], from); err != nil {
+				return err
+			}
+			return audits[i]()
+		})
+		r.further[onThisVersion], r.further[onRelease] = measured[0], measured[1]
+		return none, err
+	}
+}
+
+// second returns a run for a cluster of the last release, with ports and a directory of its own. The caller stops it.
+func (r *run) second() (*run, error) {
+	old := *r
+	old.dir, old.port = filepath.Join(r.dir, "release"), r.port+20
+	return &old, os.Mkdir(old.dir, 0o700)
+}
+
+// onBoth calls a function for this version (0) and for the last release (1) at the same time.
+func onBoth(do func(version int) error) error {
+	var both errgroup.Group
+	for i, name := range []string{thisVersion, lastRelease} {
+		both.Go(func() error {
+			if err := do(i); err != nil {
+				return fmt.Errorf("%s: %w", name, err)
+			}
+			return nil
+		})
+	}
+	return both.Wait()
+}
+
+// measureNodes is like [load.measureFrom], and adds the commits and the memory of Writ's nodes.
+func (l *load) measureNodes(ctx context.Context, via caller, from time.Time) (figures, error) {
+	const metric = "writ_commits_total"
+	before, err := l.metric(ctx, metric)
+	if err != nil {
+		return figures{}, err
+	}
+	f, err := l.measureFrom(ctx, via, 0, from)
+	if err != nil {
+		return figures{}, err
+	}
+	after, scrapeErr := l.metric(ctx, metric)
+	f[commits] = (after - before) / float64(l.done.Count)
+	f[memory], err = l.peakMemory()
+	return f, errors.Join(scrapeErr, err)
+}
+
+func securedOrders(l language, nodes int) prepare {
+	return func(ctx context.Context, r *run) (*load, caller, func() error, error) {
+		return shopWithVendor(l.onSecuredWrit(nodes), writRoutes(), true)(ctx, r)
+	}
+}
+
+// securedCommands is the standard load on three nodes, through the Go client.
+func securedCommands(ctx context.Context, r *run) (*load, caller, func() error, error) {
+	if err := r.secure(ctx); err != nil {
+		return nil, nil, nil, err
+	}
+	l, audit, err := loadOnWrit(ctx, r, 3, payload)
+	if err != nil {
+		return nil, nil, nil, err
+	}
+	via, err := viaGo(ctx, r)
+	return l, via, audit, err
+}
+
+// besideCleanup shortens the window, and extends the warm-up until the nodes remove as much as the load creates.
+func besideCleanup(start prepare) prepare {
+	return func(ctx context.Context, r *run) (*load, caller, func() error, error) {
+		r.nodeFlags = []string{"--window", shortWindow.String(), "--retry-horizon", shortWindow.String()}
+		r.warmup = max(r.warmup, shortWindow*3/2) // a lane stays up to half a window longer
+		l, via, audit, err := start(ctx, r)
+		return l, via, func() error {
+			removed, err := r.metric(ctx, "writ_idle_lanes_removed_total")
+			if err == nil && removed == 0 {
+				return errors.New("the run does not count, because the nodes have removed no lane")
+			}
+			return errors.Join(err, audit())
+		}, err
+	}
+}
+
+// fromOneClient is for counting commits, which no two orders then share. That needs no warm-up.
+func fromOneClient(start prepare) prepare {
+	return func(ctx context.Context, r *run) (*load, caller, func() error, error) {
+		r.warmup, r.duration = 0, r.duration/3
+		l, via, audit, err := start(ctx, r)
+		if err == nil {
+			l.clients = 1
+		}
+		return l, via, audit, err
+	}
+}
+
+// pairRatio returns the median of a figure's ratios between the versions. It is NaN for a row without runs.
+func (r results) pairRatio(name string, figure int) float64 {
+	var ratios []float64
+	for i, own := range r[name+onThisVersion] {
+		ratios = append(ratios, own[figure]/r[name+onRelease][i][figure])
+	}
+	_, median, _ := spreadOf(ratios)
+	return median
+}
+
+// pairTable lists every pair, and each row's median ratios.
+func (r results) pairTable(rows []row) string {
+	columns := []struct {
+		figure, decimals int
+		title            string
+	}{
+		{perSecond, 0, "per second"},
+		{processor, 2, "servers' CPU per call, ms"},
+		{commits, 2, "commits per call"},
+		{memory, 0, "nodes' peak memory, MiB"},
+	}
+	var b strings.Builder
+	b.WriteString("| this version ÷ last release | pair |")
+	for _, c := range columns {
+		fmt.Fprintf(&b, " %s |", c.title)
+	}
+	b.WriteString("\n|---|---|" + strings.Repeat("---|", len(columns)))
+	for _, row := range rows {
+		if math.IsNaN(r.pairRatio(row.name, perSecond)) {
+			continue
+		}
+		for i, own := range r[row.name+onThisVersion] {
+			fmt.Fprintf(&b, "\n| %s | %d |", row.name, i+1)
+			for _, c := range columns {
+				a, z := own[c.figure], r[row.name+onRelease][i][c.figure]
+				fmt.Fprintf(&b, " %.*f ÷ %.*f = %.2f |", c.decimals, a, c.decimals, z, a/z)
+			}
+		}
+		fmt.Fprintf(&b, "\n| %s | median |", row.name)
+		for _, c := range columns {
+			fmt.Fprintf(&b, " **%.2f** |", r.pairRatio(row.name, c.figure))
+		}
+	}
+	return b.String() + "\n"
+}
+
+// versionTargets judges the memory only at a fixed rate, because at full speed the faster version stores more orders.
+func (r results) versionTargets(rate int) []target {
+	of := func(name, what string, figure int, sign string, bound float64) target {
+		return target{name + ": " + what + " ÷ last release", r.pairRatio(name, figure), sign, bound}
+	}
+	if rate > 0 {
+		return []target{of(onThreeNodes+inGo, "nodes' memory", memory, "≤", 1)}
+	}
+	targets := []target{
+		of(onThreeNodes+inGo, "throughput", perSecond, "≥", 1.3),
+		of(onThreeNodes+inGo+afterWindow, "throughput", perSecond, "≥", 1.4),
+		of(onThreeNodes+inPython, "throughput", perSecond, "≥", 1),
+		of(onOneNode+inGo, "throughput", perSecond, "≥", 1),
+	}
+	for _, l := range languages() {
+		name := l.oneClientRow()
+		targets = append(targets, target{name + ": commits per order", r.median(name+onThisVersion, commits), "≤", 5.5})
+	}
+	return targets
+}
