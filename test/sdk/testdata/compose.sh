@@ -5,7 +5,15 @@ set -euo pipefail
 work=$1 language=$2 tree=$(cd ../.. && pwd) at=127.$((100 + RANDOM % 100)).$((RANDOM % 256)).$((1 + RANDOM % 254))
 export WRIT_IMAGE=writ:compose-test-$$ COMPOSE_PROJECT_NAME=writ-compose-test-$$ WRIT_ADDR=$at:7400 PATH=$work:$PATH
 if [ -n "${WRIT_NODE-}" ]; then cp "$WRIT_NODE" "$work/writ"; else CGO_ENABLED=0 go build -o "$work/writ" ../../cmd/writ; fi
-trap 'docker-compose logs --tail 5 || true; docker-compose down -v -t 1 --rmi local || true; docker rmi "$WRIT_IMAGE" || true' EXIT
+# finish removes the containers quietly, so that the output of a failure ends with its cause.
+finish() {
+	local status=$? command=$BASH_COMMAND
+	docker-compose logs --tail 2 || true
+	docker-compose down -v -t 1 --rmi local &>/dev/null || true
+	docker rmi "$WRIT_IMAGE" &>/dev/null || true
+	[ $status = 0 ] || echo "failed with status $status after $SECONDS s: $command"
+}
+trap finish EXIT
 
 if [ "$language" = go ]; then
 	writ new --writ "$tree" "$work/shop"
@@ -34,6 +42,12 @@ follow() {
 offer() {
 	as application writ submit --kind show --id "show$1${2-}" --key k --command Offer --data '{"seats": 1}'
 	as application writ read --kind show --id "show$1${2-}" | tr -d ' ' | grep "\"free\":\"$1\""
+}
+# logged checks how many lines of the workers' logs contain a text. "docker-compose logs" can exit before its last lines.
+logged() {
+	local count
+	count=$(docker-compose ps -q worker1 worker2 | xargs -n 1 docker logs 2>&1 | grep -c "$2")
+	[ "$count" = "$1" ]
 }
 # as runs a command with the token of a role, if the cluster has tokens.
 as() {
@@ -87,10 +101,10 @@ as application writ submit --kind hall --id globe --key k --command Offer --data
 [ "$language" = go ] || exit 0
 await() { timeout 120 bash -c "until $1; do sleep 0.2; done"; }
 is_free() { as application writ read --kind hall --id "$1" | tr -d ' ' | grep "\"free\":\"$2\""; }
-export -f as is_free
+export -f as is_free logged
 for hall in 1 2 3 4 5; do as application writ submit --kind hall --id $hall --key k --command Offer --data '{"seats": 1}'; done
 echo '{"builder": {}}' | as admin writ sinks set -f -
-six_calls='[ "$(docker-compose logs worker1 worker2 | grep -c building)" = 6 ]'
+six_calls='logged 6 building'
 await "$six_calls"
 is_free 5 0
 docker-compose restart

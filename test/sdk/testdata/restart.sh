@@ -21,7 +21,7 @@ await() {
 		sleep 0.2
 	done
 }
-booked() { [ "$(docker-compose logs worker1 worker2 | grep -c "payment begins")" = $calls ]; }
+booked() { logged $calls 'payment begins'; }
 answered() { curl -fsS "$at:7401/v1/till/$1" | grep -q '"free":"1"'; }
 
 for n in $(seq $calls); do
@@ -30,9 +30,11 @@ done
 await booked
 docker-compose restart
 for n in $(seq $calls); do await answered "$n"; done
-booked || { echo 'calls were repeated' && exit 1; }
+booked # no call was repeated
 
-# The stack of a handler that fails names its source file.
-writ submit --entity till/broken --key k --command Offer --data '{"seats": 1}' && exit 1
+# The stack of a handler that fails names its source file. The calls above did not need every node to be back.
+for port in 7401 7411 7421; do writ health --http "$at:$port" --wait 60s; done
+panics() { (writ submit --entity till/broken --key k --command Offer --data '{"seats": 1}' || true) 2>&1 | grep HANDLER_PANIC; }
+await panics
 writ explain --entity till/broken --key k | tee "$work/output"
 grep -q "$handlers" "$work/output"
