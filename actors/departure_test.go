@@ -10,7 +10,6 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -51,36 +50,32 @@ func (c *twoLeaders) DeliverBundle(ctx context.Context, node string, batches []*
 
 func TestShardsOfOneNodeShareACall(t *testing.T) {
 	t.Parallel()
-	const shards, lanes = 6, 60
-	for active, calls := range map[uint32]int64{format.Bundles - 1: shards, format.Bundles: 2} {
-		t.Run(fmt.Sprint("format ", active), func(t *testing.T) {
-			inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
-				c := &twoLeaders{}
-				c.refused.Store(-1)
-				c.w = newWorld(t, worldConfig{shards: shards, kinds: []entity.Definer{emitter("a"), kind("b", hooks{})}, change: func(cfg *actors.Config) {
-					cfg.Transport, cfg.Format = c, func() uint32 { return active }
-				}})
-				expect := func(what string, events func(shard uint32) uint64) {
-					t.Helper()
-					<-time.After(time.Second)
-					for i := range lanes {
-						to := ref("b", fmt.Sprint(i))
-						if _, stored := c.w.stored(to); stored.GetVersion() != events(c.w.shard(to)) {
-							t.Fatalf("%s: %v in shard %d has %d events", what, to, c.w.shard(to), stored.GetVersion())
-						}
-					}
+	const shards, lanes, calls = 6, 60, 2
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
+		c := &twoLeaders{}
+		c.refused.Store(-1)
+		c.w = newWorld(t, worldConfig{shards: shards, kinds: []entity.Definer{emitter("a"), kind("b", hooks{})}, change: func(cfg *actors.Config) {
+			cfg.Transport = c
+		}})
+		expect := func(what string, events func(shard uint32) uint64) {
+			t.Helper()
+			<-time.After(time.Second)
+			for i := range lanes {
+				to := ref("b", fmt.Sprint(i))
+				if _, stored := c.w.stored(to); stored.GetVersion() != events(c.w.shard(to)) {
+					t.Fatalf("%s: %v in shard %d has %d events", what, to, c.w.shard(to), stored.GetVersion())
 				}
-				c.w.must(ref("a", "1"), "1", &text{Value: destinations("b", 0, lanes)})
-				expect("at first", func(uint32) uint64 { return 1 })
-				if c.calls.Load() != calls {
-					t.Errorf("%d calls, want %d", c.calls.Load(), calls)
-				}
-				c.refused.Store(0)
-				c.w.must(ref("a", "1"), "2", &text{Value: destinations("b", 0, lanes)})
-				expect("while shard 0 refuses", func(shard uint32) uint64 { return 1 + uint64(min(shard, 1)) })
-				c.refused.Store(-1)
-				expect("afterwards", func(uint32) uint64 { return 2 })
-			})
-		})
-	}
+			}
+		}
+		c.w.must(ref("a", "1"), "1", &text{Value: destinations("b", 0, lanes)})
+		expect("at first", func(uint32) uint64 { return 1 })
+		if c.calls.Load() != calls {
+			t.Errorf("%d calls, want %d", c.calls.Load(), calls)
+		}
+		c.refused.Store(0)
+		c.w.must(ref("a", "1"), "2", &text{Value: destinations("b", 0, lanes)})
+		expect("while shard 0 refuses", func(shard uint32) uint64 { return 1 + uint64(min(shard, 1)) })
+		c.refused.Store(-1)
+		expect("afterwards", func(uint32) uint64 { return 2 })
+	})
 }

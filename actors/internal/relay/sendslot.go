@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"writ/internal/base/format"
 )
 
 // A batch is open until its slowest lane is answered. For each open batch beyond maxOpenBatches, a route (the queue
@@ -63,7 +62,7 @@ func (s *Sender) plan(r *route) {
 // its own slot if batches cannot be bundled or the leader is unknown. It also gets one if it has more than
 // maxOpenBatches batches in flight, because it is then slowed down, which must not delay other routes.
 func (s *Sender) slotOf(r *route) *sendSlot {
-	if s.bundler == nil || r.open > maxOpenBatches || s.cfg.Format() < format.Bundles {
+	if s.bundler == nil || r.open > maxOpenBatches {
 		return &r.alone
 	}
 	key := slotKey{s.bundler.LeaderOf(r.key.shard), r.key.retry, r.key.outside, r.key.polled}

@@ -160,6 +160,7 @@ func refusalWarning(err error) string {
 }
 
 // nodesPreview reports whether all nodes know dry_run in a deploy, and in the deletion of a source's problems.
+// An older node would make the change.
 func nodesPreview(ctx context.Context, cluster *adminclient.Cluster) bool {
 	res, err := appsAdmin(cluster).GetSchemaHistory(ctx, &nodev1.GetSchemaHistoryRequest{Current: true}) // it does not need "view"
 	return err == nil && res.GetFormat() >= format.ChangePreviews

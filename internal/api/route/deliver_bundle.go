@@ -21,8 +21,7 @@ func (r *Router) LeaderOf(shard uint32) string {
 }
 
 // DeliverBundle delivers several batches concurrently, each as [Router.DeliverBatch] would. Each batch must
-// name its shard, and the destination node must support format.Bundles. DeliverBundle calls the callback
-// "ended" once for each batch, and returns when all batches have finished.
+// name its shard. DeliverBundle calls the callback "ended" once for each batch, and returns when all batches have finished.
 func (r *Router) DeliverBundle(ctx context.Context, node string, batches []*nodev1.DeliverBatchRequest,
 	answered func(batch, lane int, answer *nodev1.DeliverResponse, err error), ended func(batch int, err error),
 ) {

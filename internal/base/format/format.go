@@ -44,8 +44,6 @@ const (
 	MetaPatches uint32 = 4
 	// Weights is the first format in which the placement records the weight of each shard.
 	Weights uint32 = 4
-	// Bundles is the first format in which one call carries events for several shards.
-	Bundles uint32 = 4
 	// Purge is the first format in which entities, lanes and the applied marks of lanes can be removed.
 	Purge uint32 = 4
 	// Journals is the first format with journals and read models.
@@ -131,8 +129,6 @@ const (
 	Sagas uint32 = 7
 	// Chains is the first format in which events, lanes and timers name the command that has led to them.
 	Chains uint32 = 7
-	// StoppedEvents is the first format in which every node tells events that are stuck from those on their way.
-	StoppedEvents uint32 = 7
 
 	// TenantStreams is the first format in which one change stream can follow a kind in several tenants.
 	TenantStreams uint32 = 8
@@ -183,8 +179,6 @@ const (
 	FinishedApart uint32 = 10
 	// QuietLanes is the first format in which the removal of a lane or a mark reads no entity's record.
 	QuietLanes uint32 = 10
-	// CountedTimers is the first format in which every node can count its timers by their handlers.
-	CountedTimers uint32 = 10
 	// RunSummaries is the first format whose shard files say which sorted runs a change stream or a lookup can skip.
 	RunSummaries uint32 = 10
 	// NodeLists is the first format in which one call lists the entities of several shards.

@@ -33,6 +33,3 @@ func (s *Service) removeUnstored(ctx context.Context, job *nodev1.Job) (ran bool
 	}
 	return true, cmp.Or(ctx.Err(), err)
 }
-
-// anyEventMayBeStopped reports whether a shard's leader may be too old to report its stopped events.
-func (s *Service) anyEventMayBeStopped() bool { return s.cfg.Format() < format.StoppedEvents }

@@ -113,7 +113,7 @@ func (s *Service) inventoryOf(ctx context.Context, tenant string) (inventory, er
 	paused := slices.ContainsFunc(meta.GetPaused(), func(p *nodev1.PausedDestination) bool { return cmp.Or(p.GetTenant(), tenant) == tenant })
 	found := inventory{
 		deletable: map[string]uint64{}, undefined: map[string]uint64{}, sagas: groups.GetSagasOpen(),
-		waiting: groups.GetEventsWaiting(), stopped: groups.GetEventsStopped() || groups.GetEventsWaiting() && (paused || s.anyEventMayBeStopped()),
+		waiting: groups.GetEventsWaiting(), stopped: groups.GetEventsStopped() || groups.GetEventsWaiting() && paused,
 	}
 	for _, g := range groups.GetGroups() {
 		switch def, err := s.cfg.Find(g.GetKind()); {

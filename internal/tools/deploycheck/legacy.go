@@ -4,25 +4,12 @@ import (
 	"context"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
 	"writ/internal/kinds/apps"
 	"writ/internal/kinds/saga"
 	"writ/internal/kinds/schema"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )
-
-// timerRequests returns the requests that cover a shard's timers. Nodes that cannot count them list them, and list the
-// parked ones only separately.
-func timerRequests(active, shard uint32) []*nodev1.ListTimersRequest {
-	if active >= format.CountedTimers {
-		return []*nodev1.ListTimersRequest{{Shard: shard, Count: true}}
-	}
-	return []*nodev1.ListTimersRequest{
-		{Shard: shard, WithoutSagas: true, Limit: adminclient.MaxListed},
-		{Shard: shard, WithoutSagas: true, Limit: adminclient.MaxListed, ParkedOnly: true},
-	}
-}
 
 // judgeHere is [App] for a cluster with nodes of 0.11.0, and for a preview with a token that does not cover the app.
 // It reads what the token allows, and the report says what it has left out.

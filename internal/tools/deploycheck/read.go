@@ -146,16 +146,9 @@ func readJobs(ctx context.Context, c *schema.Cluster, service nodev1.JobServiceC
 
 // readShard counts a shard's timers and waiting events.
 func readShard(ctx context.Context, c *schema.Cluster, admin nodev1.AdminServiceClient, shard uint32) error {
-	var timers []*nodev1.TimerInfo
-	for _, req := range timerRequests(c.Format, shard) {
-		some, err := adminclient.Timers(ctx, admin, req)
-		if err != nil {
-			return err
-		}
-		if len(some) == adminclient.MaxListed {
-			c.ListedPerShard = len(some)
-		}
-		timers = append(timers, some...)
+	timers, err := adminclient.Timers(ctx, admin, &nodev1.ListTimersRequest{Shard: shard, Count: true})
+	if err != nil {
+		return err
 	}
 	events, err := adminclient.Outbox(ctx, admin, &nodev1.ListOutboxRequest{Shard: shard, Limit: adminclient.MaxListed})
 	if err != nil {

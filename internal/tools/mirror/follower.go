@@ -100,7 +100,7 @@ func (f *follower) conn() grpc.ClientConnInterface { return f.nodes[f.node%len(f
 
 // firstCursor returns the cursor at which a copy begins, unless the node is not of the cluster that was described.
 func (f *follower) firstCursor(ctx context.Context, from origin) (string, error) {
-	cursor, _, err := firstCursor(ctx, f.conn(), f.name)
+	cursor, err := firstCursor(ctx, f.conn(), f.name)
 	if id := query.ClusterOf(cursor); err == nil && id != from.id() {
 		err = fmt.Errorf("a node in --addr belongs to the cluster %s, and not to %s", id, from.id())
 	}

@@ -100,10 +100,8 @@ func describeKinds(ctx context.Context, conn grpc.ClientConnInterface) (map[stri
 		}
 	}
 	from := origin(res.GetClusterIds())
-	if len(from) == 0 && len(kinds) > 0 {
-		if from, err = legacyOrigin(ctx, conn, kinds); err != nil {
-			return nil, err
-		}
+	if len(from) == 0 {
+		return nil, &setupError{errors.New("the node does not name its cluster: upgrade the nodes to the mirror's version")}
 	}
 	for _, k := range kinds {
 		k.origin = from

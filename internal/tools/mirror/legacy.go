@@ -2,29 +2,9 @@ package mirror
 
 import (
 	"context"
-	"maps"
-	"slices"
 
 	"github.com/jackc/pgx/v5"
-	"google.golang.org/grpc"
-
-	"writ/internal/base/lineage"
-	"writ/internal/services/query"
 )
-
-// legacyOrigin identifies the cluster of a node of 0.7.0, which tells only its own id and the first of its lineage,
-// and only to a stream.
-func legacyOrigin(ctx context.Context, conn grpc.ClientConnInterface, kinds map[string]*kind) (origin, error) {
-	cursor, header, err := firstCursor(ctx, conn, slices.Min(slices.Collect(maps.Keys(kinds))))
-	if err != nil {
-		return nil, err
-	}
-	var ids origin
-	for _, position := range header.Get(lineage.Header) {
-		ids = append(ids, lineage.Parse(position).ID)
-	}
-	return append(ids, query.ClusterOf(cursor)), nil
-}
 
 // legacyStaging returns the table into which a mirror of 0.7.0 copies.
 func (t *table) legacyStaging() string { return t.db.name(shorten("_copy_" + t.kind.name)) }

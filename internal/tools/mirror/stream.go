@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
 	writv1 "writ/proto/writ/v1"
@@ -39,20 +38,16 @@ func openStream(ctx context.Context, conn grpc.ClientConnInterface, kind, cursor
 	return s
 }
 
-// firstCursor returns the cursor from which a stream delivers all existing entities, and the node's header.
-func firstCursor(ctx context.Context, conn grpc.ClientConnInterface, kind string) (string, metadata.MD, error) {
+// firstCursor returns the cursor from which a stream delivers all existing entities.
+func firstCursor(ctx context.Context, conn grpc.ClientConnInterface, kind string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxSilence)
 	defer cancel()
 	responses, err := writv1.NewCatalogServiceClient(conn).Watch(ctx, &writv1.WatchRequest{Kind: kind, Existing: true, AllTenants: true})
 	if err != nil {
-		return "", nil, err
+		return "", err
 	}
 	first, err := responses.Recv() // it has no entities
-	if err != nil {
-		return "", nil, err
-	}
-	header, err := responses.Header()
-	return first.GetCursor(), header, err
+	return first.GetCursor(), err
 }
 
 func (s *stream) receive(ctx context.Context, conn grpc.ClientConnInterface, req *writv1.WatchRequest) error {
