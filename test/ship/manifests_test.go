@@ -216,9 +216,31 @@ func TestChartMountsOneTemporaryDirectory(t *testing.T) {
 	}
 }
 
+func TestChartMountsIssuers(t *testing.T) {
+	t.Parallel()
+	parts := []string{"--issuers=/etc/writ/issuers/issuers.json", "mountPath: /etc/writ/issuers", "secretName: writ-issuers", "secretName: own",
+		"mountPath: /etc/writ/kubernetes", "serviceAccountToken:", "name: kube-root-ca.crt"}
+	for values, want := range map[string][]int{
+		"issuers.enabled=false":                        {0, 0, 0, 0, 0, 0, 0},
+		"issuers.enabled=true":                         {1, 1, 1, 0, 0, 0, 0},
+		"issuers.enabled=true,issuers.secretName=own":  {1, 1, 0, 1, 0, 0, 0},
+		"issuers.enabled=true,issuers.kubernetes=true": {1, 1, 1, 0, 1, 1, 1},
+	} {
+		text, err := yaml.Marshal(render(t, values))
+		check(t, err)
+		for i, part := range parts {
+			if n := strings.Count(string(text), part); n != want[i] {
+				t.Errorf("with %s, %d pods have %q, want %d", values, n, part, want[i])
+			}
+		}
+	}
+}
+
 func TestChartRefusesBadValues(t *testing.T) {
 	t.Parallel()
-	for value, want := range map[string]string{"nodes=2": "nodes", "storage.sise=1Gi": "sise", "restore.enabled=true": "storage.claim"} {
+	for value, want := range map[string]string{
+		"nodes=2": "nodes", "storage.sise=1Gi": "sise", "restore.enabled=true": "storage.claim", "issuers.kubernetes=true": "issuers.enabled",
+	} {
 		if out, err := helm(template(), value); err == nil || !strings.Contains(out, want) {
 			t.Errorf("%s: %v: %s", value, err, out)
 		}

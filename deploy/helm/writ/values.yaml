@@ -86,6 +86,14 @@ tls:
 tokens:
   # writ-keys, with tokens.json and gossip.key
   secretName: ""
+issuers:
+  # Also accept the tokens of identity providers. See docs/operate/signon.md.
+  enabled: false
+  # writ-issuers, with issuers.json and the files that it names, such as a provider's private CA
+  secretName: ""
+  # Give the nodes what they need to fetch keys from this cluster's API server: its CA, and a token of their
+  # service account. They are /etc/writ/kubernetes/ca.crt and /etc/writ/kubernetes/token.
+  kubernetes: false
 connectors:
   # writ-secrets, with one file for each credential of a sink or source. It need not exist.
   secretName: ""

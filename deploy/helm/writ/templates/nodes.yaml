@@ -1,5 +1,9 @@
 {{- include "writ.defaults" . }}
 {{- if not .Values.restore.enabled }}
+{{- $issuers := .Values.issuers | default dict }}
+{{- if and (or $issuers.kubernetes $issuers.secretName) (not $issuers.enabled) }}
+{{- fail "issuers.kubernetes and issuers.secretName have no effect without issuers.enabled: set it to true, or remove them" }}
+{{- end }}
 {{- $name := .Release.Name -}}
 # This Service is for the nodes. None is ready alone, so they must find each other before they are.
 apiVersion: v1
@@ -92,6 +96,9 @@ spec:
             - --tls-ca=/etc/writ/tls/ca.crt
             - --gossip-key-file=/etc/writ/keys/gossip.key
             - --tokens=/etc/writ/keys/tokens.json
+            {{- if $issuers.enabled }}
+            - --issuers=/etc/writ/issuers/issuers.json
+            {{- end }}
             - --secrets=/etc/writ/secrets/
             - --profiles=off
             - --memory-max-mb={{ int .Values.memoryMaxMB }}
@@ -147,6 +154,12 @@ spec:
             - {name: tls, mountPath: /etc/writ/tls, readOnly: true}
             - {name: keys, mountPath: /etc/writ/keys, readOnly: true}
             - {name: secrets, mountPath: /etc/writ/secrets, readOnly: true}
+            {{- if $issuers.enabled }}
+            - {name: writ-issuers, mountPath: /etc/writ/issuers, readOnly: true}
+            {{- end }}
+            {{- if $issuers.kubernetes }}
+            - {name: writ-kubernetes, mountPath: /etc/writ/kubernetes, readOnly: true}
+            {{- end }}
             {{- $mounted := list }}
             {{- range .Values.extraVolumeMounts }}
             {{- $mounted = append $mounted (clean .mountPath) }}
@@ -159,6 +172,16 @@ spec:
         - {name: tls, secret: {secretName: {{ include "writ.tlsSecret" . }}}}
         - {name: keys, secret: {secretName: {{ .Values.tokens.secretName | default (print $name "-keys") }}}}
         - {name: secrets, secret: {secretName: {{ .Values.connectors.secretName | default (print $name "-secrets") }}, optional: true}}
+        {{- if $issuers.enabled }}
+        - {name: writ-issuers, secret: {secretName: {{ $issuers.secretName | default (print $name "-issuers") }}}}
+        {{- end }}
+        {{- if $issuers.kubernetes }}
+        - name: writ-kubernetes
+          projected:
+            sources:
+              - serviceAccountToken: {path: token, expirationSeconds: 3600}
+              - configMap: {name: kube-root-ca.crt, items: [{key: ca.crt, path: ca.crt}]}
+        {{- end }}
         - {name: writ-tmp, emptyDir: {}}
         {{- range .Values.extraVolumes }}
         - {{ toJson . }}
