@@ -35,6 +35,7 @@ const pause = 5000;
 
 let turn = 0; // an answer to an earlier question must not replace a later one
 let timer, shown;
+let proxied = false; // a proxy adds the token to each request
 
 const brand = () => h("a.brand", {href: "#/"}, h("img", {src: "icon.svg", alt: ""}), "Writ");
 
@@ -48,14 +49,19 @@ function signIn(error) {
   fill(header, h("div.bar", brand()));
   fill(menu);
   fill(footer);
-  fill(main, form("card.sign-in", (given) => { token.set(given.token); show(); },
-    heading("Sign in", "This cluster requires a token. It is kept until you close this tab."),
-    refused && failure(error.message),
-    field("Token", "token", {}, {type: "password", required: true, pattern: "[ -~]+", title: "Printable ASCII characters only"}),
-    h("button.primary", "Sign in")));
+  fill(main, proxied ? sessionEnded() : tokenForm(refused));
   main.ariaBusy = false;
-  main.querySelector("input").focus();
+  main.querySelector("input, button").focus();
 }
+
+const tokenForm = (refusal) => form("card.sign-in", (given) => { token.set(given.token); show(); },
+  heading("Sign in", "This cluster requires a token. It is kept until you close this tab."),
+  refusal && failure(refusal.message),
+  field("Token", "token", {}, {type: "password", required: true, pattern: "[ -~]+", title: "Printable ASCII characters only"}),
+  h("button.primary", "Sign in"));
+
+// sessionEnded is for a person whose token came from a proxy, which leads to its login when the page is loaded again.
+const sessionEnded = () => form("card.sign-in", () => location.reload(), heading("Your session has ended"), h("button.primary", "Sign in again"));
 
 function find(text, tenant) {
   const [, entity, event] = text.match(/^(.+\/.+)#([\d.]+)$/) ?? [];
@@ -89,7 +95,7 @@ function frame(current, view, params) {
     form("find", ({text}) => find(text, params.tenant ?? who.tenant),
       h("input", {name: "text", type: "search", placeholder: "Find an id or kind/id", ariaLabel: "Find", ariaKeyShortcuts: "/", autocapitalize: "off"})),
     h("div.who", !who.open && h("span", who.name), !mayRepair("lanes") && !mayRepair("definitions") && badge("read-only"),
-      !who.open && h("button", {onclick: () => signIn()}, "Sign out"))));
+      !who.open && !proxied && h("button", {onclick: () => signIn()}, "Sign out"))));
 }
 
 async function show() {
@@ -102,12 +108,15 @@ async function show() {
     else get("caller").then(({who, ...rest}) => who.name === caller.who?.name && Object.assign(caller, rest), () => {}); // a deploy changes the kinds
   } catch (error) {
     if (mine !== turn) return;
-    if (error.status === 401) return signIn(error);
+    const denied = error.status === 403; // a provider's token that matches no rule
+    if (error.status === 401 || denied && token.get()) return signIn(error);
     fill(main, failure(error.message));
-    timer = setTimeout(show, pause);
+    main.ariaBusy = false;
+    if (!denied) timer = setTimeout(show, pause);
     return;
   }
   if (mine !== turn) return;
+  proxied = !caller.who.open && !token.get();
   const [, path, search] = location.hash.match(/^#?\/?([^?]*)(.*)/);
   const name = path || (may("view") ? "overview" : may("operate") ? "shards" : "entities");
   const view = views.get(name) ?? {title: "Not found", top: () => heading("There is no such page"), body: () => null};
