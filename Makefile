@@ -324,12 +324,22 @@ projects: build ## New projects as a teammate installs them, on the runtimes tha
 ship: build tools-helm ## The Helm chart, the systemd unit, packages and released modules
 	@scripts/install-tool grpcurl
 	go mod download -C test/ship
-	$(with-docker) env WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/ship -v -vet=off -count=1 -parallel=4 -timeout=30m -skip '^Test(Kubernetes$$|Project|Dev)' . | $(results)
+	$(with-docker) env WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/ship -v -vet=off -count=1 -parallel=4 -timeout=30m -skip '^Test(Kubernetes(SignOn)?$$|Project|Dev)' . | $(results)
+
+# $(call on-kubernetes,test) runs a test of test/ship in a new Kubernetes cluster.
+on-kubernetes = WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/ship -v -vet=off -count=1 -timeout=45m -exec kubernetes/with-cluster -run '^$(1)$$' . | $(results)
 
 .PHONY: kubernetes
 kubernetes: build tools-helm ## The Helm chart on a private Kubernetes cluster with real kubelets; needs root
 	@test/ship/kubernetes/install
-	WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/ship -v -vet=off -count=1 -timeout=45m -exec kubernetes/with-cluster -run '^TestKubernetes$$' . | $(results)
+	$(call on-kubernetes,TestKubernetes)
+
+.PHONY: signon
+signon: build tools-helm ## The console behind oauth2-proxy and Keycloak, and a worker's pod with a projected token, which needs root
+	@scripts/install-tool keycloak oauth2-proxy npm-console
+	WRIT_LONG=1 WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/console -v -vet=off -count=1 -timeout=20m -run '^TestBehindOAuth2Proxy$$' . | $(results)
+	@test/ship/kubernetes/install
+	$(call on-kubernetes,TestKubernetesSignOn)
 
 ##@ Fault tests (docs/internals/fault-testing.md)
 
@@ -366,7 +376,7 @@ chaos-long: ## "make chaos" with its full numbers, and on containers
 # The simulation, the combined test and the tests under Docker Compose have targets of their own.
 .PHONY: long
 long: build tools-interop tools-libraries ## The long form of every test that reads WRIT_LONG
-	@if command -v mvn >/dev/null; then scripts/install-tool debezium; fi
+	@if command -v mvn >/dev/null; then scripts/install-tool debezium keycloak; fi
 	@export WRIT_LONG=1; go run ./test/helpers/longtests $$(go list -f '{{.Dir}}' ./... | grep -vE '/test/(combined|sim)$$') | $(call run-found,2,-skip '^TestCompose')
 	WRIT_LONG=1 go test -vet=off -count=1 -timeout=1h ./test/evolution -seed 0
 
@@ -540,13 +550,14 @@ ci-checks: tools build ## A third of "make ci": linters, the manual, projects, t
 # - ship: manifests, packages, a whole release, and a new project in containers
 # - new-postgres: the tests that use PostgreSQL, on its newest release
 # - kubernetes: the procedures of the Helm chart, under load
+# - signon: the console behind oauth2-proxy, and a worker's pod with a projected token
 # - test-ecosystem: the libraries with other people's packages and runtimes
 # - portable: the code paths of macOS
 # - race: also the stores, the replicas and the slow tests
-# - long: the long forms of all other tests, three Kafka brokers with kills, and Debezium
+# - long: the long forms of all other tests, three Kafka brokers with kills, Debezium, and renewals with Keycloak
 # - timing, chaos-alone: limits on latency, pauses and CPU, on an idle machine
 # - soak-short: a node under load in a small container
-NIGHTLY := +chaos-alone +timing +soak-short +chaos-beside +compose faults -combined long -sim -power-cuts mutants -fuzz -model ship new-postgres kubernetes test-ecosystem portable race
+NIGHTLY := +chaos-alone +timing +soak-short +chaos-beside +compose faults -combined long -sim -power-cuts mutants -fuzz -model ship new-postgres kubernetes signon test-ecosystem portable race
 # What does not fit into one night takes turns. Nights 1 to 6 each run a sixth of the mutants, and 30 seeds of the combined
 # test. Night 7 runs no mutants, but the 200 seeds in which every rare event must occur. Each night also runs a seventh of
 # the packages with fuzz tests, of the removed syncs, and of the long tests' fixed seeds.

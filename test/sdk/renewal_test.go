@@ -2,12 +2,14 @@ package sdk
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -69,19 +71,7 @@ func TestTokensRenewWithoutAFailedCall(t *testing.T) {
 	r := &renewals{T: t, dir: install(t), calls: map[string]int{}}
 	r.startCluster()
 	stopWorkersTokens, stopClientsTokens := r.keepIssuing(secured.Work), r.keepIssuing(secured.Application)
-	finishLongCalls := r.startWorkers()
-	clients := []*process.Process{
-		r.start("python-client", "python", "renewal.py", r.path("write"), r.path("stop")),
-		r.start("typescript-client", "node", "renewal.mjs", r.path("write"), r.path("stop")),
-	}
-	var running sync.WaitGroup
-	t.Cleanup(running.Wait)
-	running.Go(r.runGoClient)
-	wait.Until(t, "the long calls have begun", func() bool {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		return r.calls["go/film0"] > 0 && r.calls["python/film0"] > 0 && r.calls["typescript/film0"] > 0
-	})
+	finishLoad, awaitClients := r.startLoad()
 	pause.For(t.Context(), tokenLife+2*renewEvery) // three of the tokens that were in use expire
 
 	// If a token ends without notice, clients learn of its replacement from a refusal.
@@ -93,24 +83,12 @@ func TestTokensRenewWithoutAFailedCall(t *testing.T) {
 	r.cluster.RemoveTokens(staticToken)
 	pause.For(t.Context(), renewEvery)
 
-	r.must(os.WriteFile(r.path("stop"), nil, 0o600))
-	finishLongCalls()
-	for _, language := range []string{"go", "python", "typescript"} {
-		r.checkStudio(language)
-	}
-	if line := lostForToken.FindString(r.log("nodes")); line != "" {
-		t.Error("a connection has not outlived its token:", line)
-	}
+	finishLoad()
 
 	// If no valid token follows, the watches and the workers' connections end.
 	stopClientsTokens()
 	stopWorkersTokens()
-	running.Wait()
-	for _, c := range clients {
-		if !c.Wait().Success() {
-			t.Error(c.Err())
-		}
-	}
+	awaitClients()
 	wait.Until(t, "each node has disconnected the three workers", func() bool {
 		return len(lostForToken.FindAllString(r.log("nodes"), -1)) >= 3*len(renewalNodes)
 	})
@@ -158,13 +136,18 @@ func (r *renewals) startCluster() {
 
 // keepIssuing writes a new token into the file of a role, now and then repeatedly until stop is called.
 func (r *renewals) keepIssuing(role secured.Role) (stop func()) {
+	return r.repeat(renewEvery, func() { r.issue(role) })
+}
+
+// repeat calls a function now, and then after each interval until stop is called.
+func (r *renewals) repeat(interval time.Duration, do func()) (stop func()) {
 	ctx, cancel := context.WithCancel(r.Context())
 	var running sync.WaitGroup
 	r.Cleanup(running.Wait)
-	r.issue(role)
+	do()
 	running.Go(func() {
-		for pause.For(ctx, renewEvery) {
-			r.issue(role)
+		for pause.For(ctx, interval) {
+			do()
 		}
 	})
 	return func() {
@@ -220,6 +203,42 @@ func (r *renewals) startWith(name string, args []string, env ...string) *process
 		}
 	})
 	return p
+}
+
+// startLoad starts all workers and clients. finish ends the load, and checks its outcome. awaitClients waits until the
+// clients have exited, which they do when their watches are refused.
+func (r *renewals) startLoad() (finish, awaitClients func()) {
+	finishLongCalls := r.startWorkers()
+	clients := []*process.Process{
+		r.start("python-client", "python", "renewal.py", r.path("write"), r.path("stop")),
+		r.start("typescript-client", "node", "renewal.mjs", r.path("write"), r.path("stop")),
+	}
+	var running sync.WaitGroup
+	r.Cleanup(running.Wait)
+	running.Go(r.runGoClient)
+	wait.Until(r, "the long calls have begun", func() bool {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		return r.calls["go/film0"] > 0 && r.calls["python/film0"] > 0 && r.calls["typescript/film0"] > 0
+	})
+	finish = func() {
+		r.must(os.WriteFile(r.path("stop"), nil, 0o600))
+		finishLongCalls()
+		for _, language := range []string{"go", "python", "typescript"} {
+			r.checkStudio(language)
+		}
+		if line := lostForToken.FindString(r.log("nodes")); line != "" {
+			r.Error("a connection has not outlived its token:", line)
+		}
+	}
+	return finish, func() {
+		running.Wait()
+		for _, c := range clients {
+			if !c.Wait().Success() {
+				r.Error(c.Err())
+			}
+		}
+	}
 }
 
 // startWorkers deploys and starts the studios. The call of each one's first entity lasts until finish is called.
@@ -311,13 +330,12 @@ func (r *renewals) checkStudio(language string) {
 		}
 		return strconv.Atoi(found[1])
 	})
-	_, urls := r.addresses()
-	wait.For(r, func(ctx context.Context) (string, error) {
-		list, err := process.Get(ctx, r.cluster.Credentials.HTTP(secured.Read), urls[0]+"/v1/"+language+"?states=true&page_size=1000")
-		if done := strings.Count(list, `"done"`); err == nil && done != sent {
+	wait.For(r, func(ctx context.Context) (int, error) {
+		done, err := r.countDone(ctx, language)
+		if err == nil && done != sent {
 			err = fmt.Errorf("%d of %d calls in %s are done", done, sent, language)
 		}
-		return list, err
+		return done, err
 	})
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -325,5 +343,24 @@ func (r *renewals) checkStudio(language string) {
 		if path := fmt.Sprint(language, "/film", n); r.calls[path] != 1 {
 			r.Errorf("%s has called %d times", path, r.calls[path])
 		}
+	}
+}
+
+// countDone counts the entities of a language that have the reply to their call.
+func (r *renewals) countDone(ctx context.Context, language string) (done int, _ error) {
+	_, urls := r.addresses()
+	for next := ""; ; {
+		list, err := process.Get(ctx, r.cluster.Credentials.HTTP(secured.Read), urls[0]+"/v1/"+language+"?states=true&page_size=1000&page_token="+url.QueryEscape(next))
+		if err != nil {
+			return 0, err
+		}
+		done += strings.Count(list, `"done"`)
+		var page struct {
+			Next string `json:"next_page_token"`
+		}
+		if err := json.Unmarshal([]byte(list), &page); err != nil || page.Next == "" {
+			return done, err
+		}
+		next = page.Next
 	}
 }

@@ -6,24 +6,39 @@ import (
 	"testing"
 )
 
-// One cluster goes through the procedures of docs/operate/kubernetes.md.
-func TestKubernetes(t *testing.T) {
+// operator runs scripts against the cluster of kubernetes/with-cluster, with the functions of kubernetes/operator.sh.
+type operator struct {
+	t  *testing.T
+	sh *shell
+}
+
+func newOperator(t *testing.T) operator {
+	t.Helper()
 	if os.Getenv("KUBE") == "" {
 		t.Skip("SKIP: no Kubernetes:", cmp.Or(os.Getenv("KUBE_MISSING"), `"make kubernetes" starts one`))
 	}
-	sh := newShell(t)
-	run := func(t *testing.T, script string, wanted ...string) {
-		t.Helper()
-		sh.run(t, `for file in common operator; do source "$TREE/test/ship/kubernetes/$file.sh"; done; `+script, wanted...)
+	return operator{t, newShell(t)}
+}
+
+func (o operator) run(t *testing.T, script string, wanted ...string) string {
+	t.Helper()
+	return o.sh.run(t, `for file in common operator; do source "$TREE/test/ship/kubernetes/$file.sh"; done; `+script, wanted...)
+}
+
+// step runs a subtest. If that fails, it ends the test with the state of all pods.
+func (o operator) step(name string, do func(t *testing.T)) {
+	if !o.t.Run(name, do) {
+		o.t.Fatal(o.sh.run(o.t, `set +e; kubectl get pod -o wide; helm history writ
+			for pod in $(kubectl get pod -o name); do kubectl logs --prefix --tail 8 $pod; done; true`))
 	}
-	step := func(name string, do func(t *testing.T)) {
-		if !t.Run(name, do) {
-			t.Fatal(sh.run(t, `set +e; kubectl get pod -o wide; helm history writ
-				for pod in $(kubectl get pod -o name); do kubectl logs --prefix --tail 8 $pod; done; true`))
-		}
-	}
+}
+
+// One cluster goes through the procedures of docs/operate/kubernetes.md.
+func TestKubernetes(t *testing.T) {
+	o := newOperator(t)
+	run, step := o.run, o.step
 	run(t, "prepare")
-	l := newLoad(t, sh)
+	l := newLoad(t, o.sh)
 	underLoad := func(name, script string, wanted ...string) {
 		step(name, func(t *testing.T) { l.during(t, func() { run(t, script, wanted...) }) })
 	}
