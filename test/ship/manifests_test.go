@@ -218,8 +218,10 @@ func TestChartMountsOneTemporaryDirectory(t *testing.T) {
 
 func TestChartMountsIssuers(t *testing.T) {
 	t.Parallel()
-	parts := []string{"--issuers=/etc/writ/issuers/issuers.json", "mountPath: /etc/writ/issuers", "secretName: writ-issuers", "secretName: own",
-		"mountPath: /etc/writ/kubernetes", "serviceAccountToken:", "name: kube-root-ca.crt"}
+	parts := []string{
+		"--issuers=/etc/writ/issuers/issuers.json", "mountPath: /etc/writ/issuers", "secretName: writ-issuers", "secretName: own",
+		"mountPath: /etc/writ/kubernetes", "serviceAccountToken:", "name: kube-root-ca.crt",
+	}
 	for values, want := range map[string][]int{
 		"issuers.enabled=false":                        {0, 0, 0, 0, 0, 0, 0},
 		"issuers.enabled=true":                         {1, 1, 1, 0, 0, 0, 0},
