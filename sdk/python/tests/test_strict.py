@@ -217,6 +217,13 @@ class Options(unittest.TestCase):
             json.loads(json.loads(app.manifest())["kinds"][0]["sinks"][0]["settings"]), {"plain_decimals": True}
         )
 
+    def test_plain_decimals_with_one_sink_in_several_declarations(self):
+        app = writ.App("plain.v1", plain_decimals=True)
+        for kind, settings in ("a", None), ("b", {"http": {}}), ("c", None):
+            app.kind(kind, User).sink("vendor", User, User, settings)
+        found = [kind["sinks"][0]["settings"] for kind in json.loads(app.manifest())["kinds"]]
+        self.assertEqual(found, ["", '{"http": {}, "plain_decimals": true}', ""])
+
     @unittest.skipUnless(hasattr(os, "fork"), "there is no fork")
     def test_forks_of_a_worker_can_be_terminated(self):
         former = {number: signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT)}

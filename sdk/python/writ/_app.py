@@ -22,7 +22,7 @@ from ._functions import failure
 from ._json import READ_AS_STORED
 from ._jsonfield import Readings
 from ._jsonfield import step as json_step
-from ._kind import Kind, seconds
+from ._kind import Kind, SinkDefaults, seconds
 from ._limits import Limits
 from ._mistakes import Unawaited, Unsent
 from ._protos import former_proto_files, proto_files
@@ -71,7 +71,7 @@ class App:
         apply_validators: bool = False,
     ) -> None:
         self.name, self._strict = name, strict
-        self._plain_decimals = plain_decimals
+        self._sink_defaults = SinkDefaults({"plain_decimals": True} if plain_decimals else {})
         self._apply_validators = apply_validators
         self._emits_to = sorted([emits_to] if isinstance(emits_to, str) else emits_to)
         self._kinds: dict[str, Kind[object]] = {}
@@ -100,7 +100,7 @@ class App:
         times = {k: seconds(v) for k, v in (("window", window), ("expire_idle", expire_idle)) if v is not None}
         options: dict[str, object] = {"purge_deleted": purge_deleted, "schema": schema, **times}
         kind = Kind(self.name, name, state, options, self._strict, self._apply_validators)
-        kind._sink_defaults = {"plain_decimals": True} if self._plain_decimals else {}
+        kind._sink_defaults = self._sink_defaults
         self._kinds[name] = cast(Kind[object], kind)
         return kind
 

@@ -54,6 +54,27 @@ def _settings(settings: Mapping[str, object] | None) -> str:
     return json.dumps(settings) if settings else ""
 
 
+class SinkDefaults:
+    """Gives an app's default settings to its sinks."""
+
+    def __init__(self, defaults: Mapping[str, object]) -> None:
+        self._defaults = defaults
+        self._entries: dict[str, list[dict[str, object]]] = {}  # by the sink's name
+
+    def apply(self, name: str, entry: dict[str, object], settings: Mapping[str, object] | None) -> None:
+        """Fills in a declaration's settings. Of several for one sink, those with only the defaults yield to the others.
+
+        A node accepts them only if their settings are equal or empty.
+        """
+        entry["settings"] = _settings({**self._defaults, **(settings or {})})
+        entries, bare = self._entries.setdefault(name, []), _settings(self._defaults)
+        entries.append(entry)
+        if any(e["settings"] != bare for e in entries):
+            for e in entries:
+                if e["settings"] == bare:
+                    e["settings"] = ""
+
+
 def _access(private: bool, requested_by: Sequence[str]) -> dict[str, object]:
     kinds = [requested_by] if isinstance(requested_by, str) else list(requested_by)
     return {"private": True, "requested_by": kinds} if kinds else {"private": private}
@@ -104,7 +125,7 @@ class Kind(Generic[S]):
         self._requests: set[tuple[str, str]] = set()  # the name and the request of each sink
         self._functions: dict[tuple[str, str], Function] = {}  # by the same
         self._worker_sinks: set[str] = set()  # those whose settings name the connector "worker"
-        self._sink_defaults: dict[str, object] = {}  # settings that all sinks get
+        self._sink_defaults = SinkDefaults({})
         warn_if_frozen(state)
 
     def command(self, handler: Callable[[Context, S, C], R | None]) -> "Command[S, C, R]":
@@ -242,8 +263,8 @@ class Kind(Generic[S]):
         name that the reply's enum does not declare reads as zero, instead of parking the answer. An undeclared member
         of a string enum reaches the handler as a str.
         """
-        entry: dict[str, object] = {"request": self._use(request), "reply": self._use(reply)}
-        entry.update(name=name, settings=_settings({**self._sink_defaults, **(settings or {})}))
+        entry: dict[str, object] = {"name": name, "request": self._use(request), "reply": self._use(reply)}
+        self._sink_defaults.apply(name, entry, settings)
         if accept_unknown_enums:
             entry["accept_unknown_enums"] = True
         self._add("sinks", entry)

@@ -6,7 +6,7 @@ import { marshal, unmarshal } from "./codec.js";
 import { Context, Turn, refusalOf } from "./context.js";
 import { failure } from "./failure.js";
 import { step as jsonStep } from "./jsonfield.js";
-import { Definition, Kind, type KindOptions } from "./kind.js";
+import { Definition, Kind, type KindOptions, SinkDefaults } from "./kind.js";
 import { Limits } from "./limits.js";
 import { STRAY_PROMISE, isLoose, misbehave, warn, watchPromises, watchRequests } from "./mistakes.js";
 import { EMPTY, type Host, type RawCall, type Result, type Task, compare, succeeded } from "./protocol.js";
@@ -28,6 +28,7 @@ export class App {
   /** Only the library uses this. */
   readonly definitions = new Map<string, Definition>();
   private readonly messages: Message<object>[] = [];
+  private readonly plainDecimals = new SinkDefaults({ plain_decimals: true });
   private declared: Declared = { messages: new Set(), destinations: new Set() }; // by the latest manifest
 
   /**
@@ -57,7 +58,7 @@ export class App {
   kind<S extends object>(name: string, state: Message<S>, options: KindOptions = {}): Kind<S> {
     if (this.definitions.has(name)) throw new TypeError(`the app already has a kind ${name}`);
     const definition = new Definition(name, state, options, this.strict, this.options.applyValidators);
-    if (this.options.plainDecimals) definition.sinkDefaults = { plain_decimals: true };
+    if (this.options.plainDecimals) definition.sinkDefaults = this.plainDecimals;
     this.definitions.set(name, definition);
     return new Kind(name, state, definition);
   }

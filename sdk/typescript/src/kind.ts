@@ -114,6 +114,24 @@ const seconds = (ms?: number) => (ms === undefined ? undefined : `${(ms / 1000).
 const rejectionOf = (raw?: Partial<Rejection>): Rejection => ({ code: 0, reason: "", message: "", details: {}, ...raw });
 const settingsText = (settings?: object) => (settings ? JSON.stringify(settings) : "");
 
+/** Gives an app's default settings to its sinks. */
+export class SinkDefaults {
+  private readonly entries: { name: string; settings: string }[] = [];
+
+  constructor(private readonly defaults: object) {}
+
+  /**
+   * Fills in a declaration's settings. Of several for one sink, those with only the defaults yield to the others, because a
+   * node accepts them only if their settings are equal or empty.
+   */
+  apply(entry: { name: string; settings: string }, settings?: object): void {
+    entry.settings = settingsText({ ...this.defaults, ...settings });
+    this.entries.push(entry);
+    const same = this.entries.filter(({ name }) => name === entry.name), bare = same.filter((e) => e.settings === settingsText(this.defaults));
+    if (bare.length < same.length) for (const e of bare) e.settings = "";
+  }
+}
+
 /** An external system that sends commands. settings is the part of its definition that all clusters share. */
 export class Source {
   constructor(readonly name: string, private readonly settings?: object) {}
@@ -138,8 +156,7 @@ export class Definition {
   readonly limits: { sink: string; request: string; free: number }[] = [];
   /** The sinks whose settings name the connector "worker". */
   readonly workerSinks = new Set<string>();
-  /** The settings that all sinks get. */
-  sinkDefaults?: object;
+  sinkDefaults?: SinkDefaults;
   /** The commands of the sagas. */
   readonly sagas: string[] = [];
   /** The validators of the commands, by the names of their messages. */
@@ -292,11 +309,12 @@ export class Kind<S extends object> {
   sink<Q extends object, R extends object>(
     name: string, request: Message<Q>, reply: Message<R>, settings?: object, options: { acceptUnknownEnums?: boolean | undefined } = {},
   ): Sink<S, Q, R> {
-    const d = this.definition, all = d.sinkDefaults ? { ...d.sinkDefaults, ...settings } : settings;
-    const entry = { name, settings: settingsText(all), request: d.use(request), reply: d.use(reply) };
+    const d = this.definition;
+    const entry = { name, settings: settingsText(settings), request: d.use(request), reply: d.use(reply), accept_unknown_enums: options.acceptUnknownEnums || undefined };
+    d.sinkDefaults?.apply(entry, settings);
     d.requests.add(`${name} ${request.name}`);
     if (settings && (settings as { worker?: object }).worker) d.workerSinks.add(name);
-    return new Sink(d, name, request, reply, d.add("sinks", { ...entry, accept_unknown_enums: options.acceptUnknownEnums || undefined }));
+    return new Sink(d, name, request, reply, d.add("sinks", entry));
   }
 }
 

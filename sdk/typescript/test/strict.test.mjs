@@ -21,7 +21,17 @@ async function failsInWorker(later, strict) {
   return "error" in results[0];
 }
 
+function checkPlainDecimals() {
+  const app = new App("plain.v1", { plainDecimals: true }), User = app.message("User", {});
+  for (const [kind, sink, settings] of [["a", "vendor"], ["b", "vendor", { http: {} }], ["c", "vendor"], ["d", "other"]]) {
+    app.kind(kind, User).sink(sink, User, User, settings);
+  }
+  const found = JSON.parse(app.manifest()).kinds.map(({ sinks }) => sinks[0].settings);
+  equal(found, [undefined, '{"http":{},"plain_decimals":true}', undefined, '{"plain_decimals":true}']);
+}
+
 async function main() {
+  checkPlainDecimals();
   await import("v8"); // before Node.js 20.16, the library sees promises only once this has loaded
   await new Promise(setImmediate);
   const warnings = [], log = async () => undefined;
