@@ -33,11 +33,17 @@ func readSettings(warnings io.Writer) (tokens *bearer.Source, _ error) {
 			}
 		}
 	}
-	err := loadSecret("WRIT_TOKEN", func(path string) (_ string, err error) {
-		if tokens, err = bearer.FromFile(path, slog.New(slog.NewTextHandler(warnings, nil))); err != nil {
+	err := loadSecret("WRIT_TOKEN", func(path string) (string, error) {
+		// A malformed token fails only the subcommands that send it, so that it cannot keep a node from starting.
+		token, err := readSecret(path)
+		if err != nil {
 			return "", err
 		}
-		return tokens.Latest(), nil
+		if strings.ContainsRune(token, 0) { // no variable can hold it
+			return "", bearer.Check(path, token)
+		}
+		tokens, err = bearer.Follow(path, token, slog.New(slog.NewTextHandler(warnings, nil)))
+		return token, err
 	})
 	if err != nil {
 		return nil, err

@@ -70,6 +70,22 @@ func TestSettingsAsWritten(t *testing.T) {
 	}
 }
 
+func TestMalformedTokenFileFailsOnlyItsUse(t *testing.T) {
+	read := "read --kind account --id a --addr " + startNode(t, nil).Addresses().GRPC
+	for _, content := range []string{"paßwort\n", "one\ntwo\n"} {
+		file := filepath.Join(t.TempDir(), "token")
+		noError(t, os.WriteFile(file, []byte(content), 0o600))
+		with := func(line string) result {
+			t.Setenv("WRIT_TOKEN", "") // the previous run has set it
+			t.Setenv("WRIT_TOKEN_FILE", file)
+			return call(t, strings.Fields(line)...)
+		}
+		with("version").says(t, 0)
+		with(read+" --token another").says(t, 0)
+		with(read).says(t, 1, "WRIT_TOKEN_FILE", "one line of printable ASCII")
+	}
+}
+
 // TestSettingsRefused covers what cannot be meant.
 func TestSettingsRefused(t *testing.T) {
 	empty := filepath.Join(t.TempDir(), "empty")

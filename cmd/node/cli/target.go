@@ -54,6 +54,11 @@ func (t *target) ProvideCluster(std streams) (*adminclient.Cluster, error) {
 		if err != nil {
 			return nil, err
 		}
+		if t.Token != "" {
+			if err := bearer.Check("--token (WRIT_TOKEN, WRIT_TOKEN_FILE)", t.Token); err != nil {
+				return nil, err
+			}
+		}
 		t.cluster = adminclient.NewCluster(adminclient.Config{Addresses: t.Addr, Token: t.Token, Renewals: t.renewals, GetTLS: getTLS, Notices: std.err})
 	}
 	return t.cluster, nil

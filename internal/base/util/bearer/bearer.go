@@ -71,7 +71,13 @@ func FromFile(path string, log *slog.Logger) (*Source, error) {
 	if err != nil {
 		return nil, err
 	}
-	if path, err = filepath.Abs(path); err != nil {
+	return Follow(path, token, log)
+}
+
+// Follow is like [FromFile], for a file whose token has already been read.
+func Follow(path, token string, log *slog.Logger) (*Source, error) {
+	path, err := filepath.Abs(path)
+	if err != nil {
 		return nil, err
 	}
 	if isPipe(path) {
@@ -108,6 +114,12 @@ func readFile(path string) (string, error) {
 		return "", err
 	}
 	return clean(path, string(content))
+}
+
+// Check returns an error unless a text is a token that can be sent. origin names it in that error.
+func Check(origin, text string) error {
+	_, err := clean(origin, text)
+	return err
 }
 
 // clean removes what editors and shells put around a token. Its errors never quote the text.
