@@ -5,7 +5,6 @@ import (
 	"runtime"
 	"slices"
 	"time"
-
 )
 
 // A batch is open until its slowest lane is answered. For each open batch beyond maxOpenBatches, a route (the queue
