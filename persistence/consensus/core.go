@@ -45,6 +45,8 @@ type Config struct {
 	Eager bool
 	// Delivers reports whether entries keep arriving at a follower, even if it acknowledges none. It may be nil.
 	Delivers func(sharding.Server) bool
+	// LosesPackets reports whether a server's node gets small packets from this one, but no large ones. It may be nil.
+	LosesPackets func(sharding.Server) bool
 }
 
 // Output is the work that a Core hands to its driver, which is the caller that does all I/O for it.
@@ -159,7 +161,7 @@ func New(config Config) *Core {
 	stored := config.Stored
 	c := &Core{
 		self: config.Self, eager: config.Eager, servers: []sharding.Server{{}}, vote: stored.Vote, acked: map[uint64]int{},
-		blockage: blockage{delivers: config.Delivers},
+		blockage: blockage{delivers: config.Delivers, losesPackets: config.LosesPackets},
 		log:      &storage{outline: stored.log},
 		status:   Status{Role: Role{Term: stored.Vote.Term}, Commit: stored.Snapshot.Index, Applied: stored.Snapshot.Index},
 		election: election{dice: rand.New(rand.NewPCG(config.Seed, 0)), lastContact: map[uint64]int{}},

@@ -17,7 +17,7 @@ const (
 
 // blockage detects a leader whose heartbeats arrive, but not its entries, as on a link that drops large packets.
 type blockage struct {
-	delivers func(sharding.Server) bool // see Config.Delivers
+	delivers, losesPackets func(sharding.Server) bool // see Config.Delivers and Config.LosesPackets
 	// waitingSince is the number of the last tick at which nothing waited, or something was committed. Tick numbers
 	// keep pace with the clock even if the caller leaves ticks out.
 	waitingSince uint64
@@ -57,7 +57,7 @@ func (c *Core) GiveWay(unreached []sharding.Server) bool {
 		if !slices.ContainsFunc(unreached, func(u sharding.Server) bool { return u.Node == s.Node }) {
 			reached++
 		}
-		if s != c.self && c.now-c.lastContact[c.id(s)] <= SilenceTicks {
+		if s != c.self && c.isAlive(s) {
 			responsive++
 		}
 	}
@@ -69,6 +69,12 @@ func (c *Core) GiveWay(unreached []sharding.Server) bool {
 		c.out.Send = append(c.out.Send, Message{From: c.self, To: s})
 	}
 	return true
+}
+
+// isAlive reports whether another replica is known to run. One behind a link that loses large packets may be silent,
+// because no TLS handshake passes that link.
+func (c *Core) isAlive(s sharding.Server) bool {
+	return c.now-c.lastContact[c.id(s)] <= SilenceTicks || c.losesPackets != nil && c.losesPackets(s)
 }
 
 func (c *Core) muted() bool {

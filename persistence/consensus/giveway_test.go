@@ -38,6 +38,20 @@ func TestLeaderWhoseEntriesAreLostGivesWay(t *testing.T) {
 	}
 }
 
+func TestLeaderGivesWayToAFollowerThatItCannotConnectTo(t *testing.T) {
+	t.Parallel()
+	w, old, followers := calmWorld(1)
+	cutOff := followers[0].self
+	old.core.losesPackets = func(sharding.Server) bool { return true }
+	w.drops = func(m Message) bool {
+		return (m.From == old.self || m.To == old.self) && (m.Appends() || m.From == cutOff || m.To == cutOff)
+	}
+	w.load(old, stuckTicks+25)
+	if !slices.Contains(followers, w.leader(1)) {
+		t.Error("no follower has taken over")
+	}
+}
+
 func TestLeaderStaysIfAnotherWouldDoNoBetter(t *testing.T) {
 	t.Parallel()
 	for name, harm := range map[string]func(w *world, leader *node, followers []*node){

@@ -53,6 +53,9 @@ type Config struct {
 	// Overloaded reports whether this node or a peer has more calls than CPU time. The groups then wait three
 	// to four times as long for a silent peer. It must return quickly, and may be nil.
 	Overloaded func() bool
+	// LosingLargePackets returns the nodes that get this node's small packets, but not its large ones. It must return
+	// quickly, and may be nil.
+	LosingLargePackets func() []string
 	// GaveWay is told why this node has let the others replace it as a leader. It may be nil.
 	GaveWay func(finding string)
 	// Tasks paces scrubs, audits and copies. It defaults to a scheduler of the host's own.

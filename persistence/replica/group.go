@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -107,6 +108,10 @@ func (g *group) start(at consensus.Snapshot, bootstrap []Server) error {
 	g.core = consensus.New(consensus.Config{
 		Self: g.self, Stored: stored, Seed: rand.Uint64(), Eager: g.key.Shard == metaShard,
 		Delivers: func(to Server) bool { return g.host.transport.Delivers(to, g.key.Shard) },
+		LosesPackets: func(to Server) bool {
+			losing := g.host.config.LosingLargePackets
+			return losing != nil && slices.Contains(losing(), to.Node)
+		},
 	})
 	g.show(g.core.Status(), time.Time{})
 	g.do(func(*consensus.Core) { g.host.loop.groups[g.key.Shard] = g })

@@ -115,7 +115,7 @@ func (n *Node) openParts(formed cluster.Formed) (p *localnode.Parts, err error) 
 	if p.Host, err = replica.NewHost(replica.Config{
 		Node: n.cfg.ID, Incarnation: n.local.Identity.Incarnation(), ClusterID: formed.ClusterID, Dir: n.cfg.Dir, HeldLog: n.local.Identity.HeldData(),
 		Listener: n.keys.Network.Listen(n.listeners.raft, tlsnet.Raft), Dial: n.local.Mesh.Dial, Resolve: n.local.RaftAddress,
-		GaveWay:    n.local.Slowness.NoteBlockage,
+		GaveWay: n.local.Slowness.NoteBlockage, LosingLargePackets: n.local.Mesh.LosingLargePackets,
 		Overloaded: func() bool { return n.server.Saturated() || n.local.Slowness.Status().PeerSaturated },
 		OnLeadership: func(shard uint32, leadership *replica.Leadership) {
 			n.local.Gossip.Announce(membership.LeaderHint{Shard: shard, Epoch: leadership.Epoch(), Term: leadership.Term(), Node: n.cfg.ID})
