@@ -82,7 +82,10 @@ func (s *Set) watch(a *Attempt, reply <-chan connectors.Result) {
 	c.running = append(c.running, a)
 	c.since = time.Now()
 	first := !a.call.GetInDoubt()
+	decided := make(chan struct{})
+	a.custody.KeepLateReply(decided)
 	go func() {
+		defer close(decided)
 		select {
 		case r := <-reply:
 			r.Reason = a.sink.printable(r.Reason)

@@ -69,6 +69,11 @@ func (c *remoteCall) connect(name string) string {
 	return address
 }
 
+// lanes pauses or resumes the saga's lanes.
+func (c *remoteCall) lanes(action string) {
+	writ(c.t, c.Cluster, "lanes", action, "--tenant", c.Credentials.Tenant(), "--entity", "purchase/"+c.id, "--yes")
+}
+
 // total adds up a metric of all nodes.
 func (m *market) total(pattern string) (sum float64) {
 	m.t.Helper()
@@ -105,15 +110,12 @@ func TestASlowDirectCallStaysOnItsNode(t *testing.T) {
 }
 
 func TestALateReplyEndsADirectCall(t *testing.T) {
-	lanes := func(c *remoteCall, action string) {
-		writ(c.t, c.Cluster, "lanes", action, "--tenant", c.Credentials.Tenant(), "--entity", "purchase/"+c.id, "--yes")
-	}
 	// Each disturbance returns the function that ends it.
 	restart := func(c *remoteCall, name string) func() { return func() { c.Restart(name) } }
 	for name, disturb := range map[string]func(*remoteCall) func(){
 		"the lane is paused": func(c *remoteCall) func() {
-			lanes(c, "pause")
-			return func() { lanes(c, "resume") }
+			c.lanes("pause")
+			return func() { c.lanes("resume") }
 		},
 		"the sink is paused": func(c *remoteCall) func() {
 			writ(c.t, c.Cluster, "sinks", "pause", "pay")
@@ -174,6 +176,27 @@ func TestAnOverdueDirectCallStaysWantedWithoutItsLedger(t *testing.T) {
 		<-time.After(40 * time.Second)
 		c.want(c.id, "paid", 1)
 	})
+}
+
+func TestALateReplyOutlivesTheLeaderThatGotIt(t *testing.T) {
+	for name, depose := range map[string]func(*remoteCall){
+		"killed":  func(c *remoteCall) { c.Kill(c.ledgerNode) },
+		"stopped": func(c *remoteCall) { c.terminate(c.ledgerNode) },
+	} {
+		virtual.Run(t, name, func(t *testing.T) {
+			c := startRemoteCall(t, "a", parksSoon, sleeps)
+			c.buy(c.id, "30s")
+			<-time.After(20 * time.Second)
+			c.lanes("pause") // the reply cannot be committed
+			<-time.After(20 * time.Second)
+			depose(c)
+			<-time.After(10 * time.Second)
+			c.Restart(c.ledgerNode)
+			c.lanes("resume")
+			<-time.After(time.Minute)
+			c.want(c.id, "paid", 1)
+		})
+	}
 }
 
 func TestAnOverdueDirectCallCountsOnce(t *testing.T) {

@@ -140,7 +140,47 @@ func (f *functionCall) settle(committed bool) {
 	switch {
 	case !committed:
 		f.release()
-	case f.returned != nil: // otherwise it is overdue, and conn.returned does this
+	case f.returned == nil: // it is overdue
+	case f.keepsLate:
+		f.endOverdue()
+	default:
+		f.forget()
+	}
+}
+
+// KeepLateReply lets the worker keep the success of an overdue attempt until decided is closed. If the leadership ends
+// first, the next leader gets that success as an orphan.
+func (c *Custody) KeepLateReply(decided <-chan struct{}) {
+	if c == nil {
+		return
+	}
+	c.withCall(func(f *functionCall) { f.keepsLate = true })
+	go func() {
+		select {
+		case <-decided:
+		case <-c.Deposed:
+		}
+		c.withCall(func(f *functionCall) {
+			f.keepsLate = false
+			if f.withheld {
+				f.endOverdue()
+			}
+		})
+	}()
+}
+
+// endOverdue tells the worker what to do with a result that has arrived after its timeout was committed. The caller holds
+// the pool's mutex.
+func (f *functionCall) endOverdue() {
+	switch {
+	case !f.conn.reports || f.returned.Return.Result.Reply == nil:
+		f.forget()
+	case isClosed(f.custody.Deposed): // the next leader needs this late reply
+		f.release()
+	case f.keepsLate:
+		f.withheld = true
+		f.freeReply()
+	default:
 		f.forget()
 	}
 }

@@ -95,7 +95,9 @@ type functionCall struct {
 	answered    chan<- struct{}   // wakes the search that has sent the claim
 	// settled is set by Custody.Settle, and released once the connection does not own the call.
 	settled, released bool
-	large             largeReply
+	// keepsLate is set while the ledger may still need a late reply, and withheld once that has delayed its confirmation.
+	keepsLate, withheld bool
+	large               largeReply
 }
 
 func (f *functionCall) hasTicket() bool { return f.call.Ticket != "" }
@@ -473,12 +475,8 @@ func (c *conn) returned(frame *workerproto.Frame) error {
 		c.refused(f)
 	}
 	c.endCall(f)
-	switch {
-	case !f.settled || f.released:
-	case c.reports && frame.Return.Result.Reply != nil && isClosed(f.custody.Deposed): // the next leader needs this late reply
-		f.release()
-	default:
-		f.forget()
+	if f.settled && !f.released {
+		f.endOverdue()
 	}
 	return nil
 }
