@@ -184,7 +184,7 @@ func TestALateReplyOutlivesTheLeaderThatGotIt(t *testing.T) {
 		"stopped": func(c *remoteCall) { c.terminate(c.ledgerNode) },
 	} {
 		virtual.Run(t, name, func(t *testing.T) {
-			c := startRemoteCall(t, "a", parksSoon, sleeps)
+			c := startRemoteCall(t, "a", `"key_window": "24h", "timeout": "5s"`, sleeps)
 			c.buy(c.id, "30s")
 			<-time.After(20 * time.Second)
 			c.lanes("pause") // the reply cannot be committed
