@@ -49,7 +49,6 @@ func (c *twoLeaders) DeliverBundle(ctx context.Context, node string, batches []*
 }
 
 func TestShardsOfOneNodeShareACall(t *testing.T) {
-	t.Parallel()
 	const shards, lanes, calls = 6, 60, 2
 	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 		c := &twoLeaders{}
