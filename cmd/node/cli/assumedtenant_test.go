@@ -101,9 +101,21 @@ func TestToolsSayWhatTheirTokenMadeThemSkip(t *testing.T) {
 			`{"kind": "account", "id": "alice", "key": "1", "command": {"@type": "writ.account.v1.Transfer", "to": "bob", "amount_minor": 1, "currency": "EUR"}}
 {"kind": "account", "id": "bob", "key": "2", "command": {"@type": "writ.account.v1.Transfer", "to": "carol", "amount_minor": 1, "currency": "EUR"}}`)
 		c.as("app", "submit --file", file).says(t, 0, "without a check that those had arrived")
+	})
+}
 
+func TestAuditWaitsForEventsWithoutListingLanes(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		c := newRoleCluster(t).start()
+		c.deposit("k", "alice")
 		expectOutput(t, c.as("lanes", "lanes pause --destination account --yes"), 0, "")
-		c.as("app", `submit --entity account/carol --key 3 --command Transfer --data {"to":"dora","amount_minor":1,"currency":"EUR"}`).says(t, 0)
-		c.as("operate", "audit").says(t, 0, "has not waited for the pending events")
+		c.as("app", `submit --entity account/alice --key 1 --command Transfer --data {"to":"bob","amount_minor":1,"currency":"EUR"}`).says(t, 0)
+		expectOutput(t, c.as("operate", "audit --wait 1s"), 0, "pending 1")
+
+		audited := make(chan result, 1)
+		go func() { audited <- c.as("operate", "audit --wait 1m") }()
+		<-time.After(5 * time.Second)
+		expectOutput(t, c.as("lanes", "lanes resume --destination account --yes"), 0, "")
+		expectOutput(t, <-audited, 0, "pending 0")
 	})
 }

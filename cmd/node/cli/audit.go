@@ -28,9 +28,6 @@ func (c *auditCommand) Run(ctx context.Context, std streams, admin nodev1.AdminS
 	if err != nil {
 		return err
 	}
-	if report.WaitRefused && c.Wait > 0 && report.OutboxPending > 0 {
-		fmt.Fprintln(std.err, `note: the audit has not waited for the pending events, because that needs the permission "view"`)
-	}
 	if !c.Deep && len(report.Findings) > findingsShown {
 		more := len(report.Findings) - findingsShown
 		report.Findings = append(report.Findings[:findingsShown:findingsShown], fmt.Sprintf("and %d more: see --deep", more))

@@ -40,8 +40,6 @@ type AuditReport struct {
 	Unreachable []string `json:"unreachable,omitempty"`
 	// Background has the latest results of each shard's background auditor. Only --deep sets it.
 	Background []BackgroundAudit `json:"background,omitempty"`
-	// WaitRefused is set if the audit has not waited for events in flight, because the token may not list lanes.
-	WaitRefused bool `json:"-"`
 }
 
 // Totals counts the events of all lanes, including removed ones.
@@ -98,8 +96,11 @@ func Audit(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Durat
 func AuditWithProgress(
 	ctx context.Context, admin nodev1.AdminServiceClient, wait time.Duration, progress func(step string, done float64, total int),
 ) (*AuditReport, error) {
-	// The audit is correct while events are in flight, so go on even if the token may not list lanes.
-	waitRefused := status.Code(AwaitDelivery(ctx, admin, wait)) == codes.PermissionDenied
+	// The audit is correct while events are in flight, so go on even if the wait fails.
+	err := AwaitDelivery(ctx, admin, wait)
+	if status.Code(err) == codes.PermissionDenied {
+		_ = awaitEqualTotals(ctx, admin, wait)
+	}
 	p := &patience{limit: wait}
 	totals, err := patiently(ctx, p, admin, countEvents)
 	if err != nil {
@@ -110,7 +111,7 @@ func AuditWithProgress(
 	if err != nil {
 		return nil, err
 	}
-	r := &AuditReport{ReplicasEqual: true, WaitRefused: waitRefused}
+	r := &AuditReport{ReplicasEqual: true}
 	marks, skips := map[string]uint64{}, map[string]uint64{}
 	shards, err := ShardMap(ctx, admin)
 	if err != nil {
@@ -267,6 +268,19 @@ func AwaitDelivery(ctx context.Context, admin nodev1.AdminServiceClient, wait ti
 		}
 		after, err := countEvents(ctx, admin)
 		if err != nil || after.GetEmitted() == before.GetEmitted() {
+			return 0, err
+		}
+		return wait, nil
+	})
+}
+
+// awaitEqualTotals is [AwaitDelivery] for a token that may not list lanes. The totals do not show which events are
+// in parked or paused lanes, so it waits for those too.
+func awaitEqualTotals(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Duration) error {
+	p := &patience{limit: wait}
+	return p.repeat(ctx, func() (time.Duration, error) {
+		totals, err := countEvents(ctx, admin)
+		if err != nil || totals.GetAcknowledged() == totals.GetEmitted() {
 			return 0, err
 		}
 		return wait, nil
