@@ -216,10 +216,12 @@ type nodeLog struct{ w *world }
 func (l nodeLog) Write(line []byte) (int, error) {
 	l.w.debugf("%s", line)
 	l.w.noteReplicaEvent(line)
-	l.w.application.agents.noteHandover(line)
 	says := func(text string) bool { return bytes.Contains(line, []byte(text)) }
 	if says(`msg="snapshot installed"`) {
 		l.w.count(snapshotInstalled)
+	}
+	if says(`msg="a sink function was handed over"`) {
+		l.w.application.agents.noteHandover(line)
 	}
 	if says(`msg="a sink function was taken over"`) {
 		l.w.count(functionTakenOver)
