@@ -8,7 +8,7 @@ import { Client } from "writ";
 
 const directory = mkdtempSync(join(tmpdir(), "token")), tokenFile = join(directory, "token");
 let valid = "first", seen = [], now = 0;
-performance.now = () => now;
+Object.defineProperty(performance, "now", { value: () => now });
 const warnings = [];
 console.warn = (text) => warnings.push(text);
 
