@@ -26,6 +26,7 @@ import (
 	"writ/internal/base/util/bearer"
 	"writ/internal/base/util/longlock"
 	"writ/internal/base/util/pause"
+	"writ/internal/base/util/stack"
 	"writ/internal/base/util/unwanted"
 	"writ/internal/base/workerproto"
 )
@@ -373,6 +374,7 @@ func (l *link) startCall(ctx context.Context, f *workerproto.Frame) {
 	w.running.Add(1)
 	w.loops.Go(func() {
 		defer w.running.Add(-1)
+		stack.Grow()
 		result, reply := w.runCall(unwanted.With(ctx, c.notice), f)
 		giveBack()
 		w.calls.end(c, result, reply)

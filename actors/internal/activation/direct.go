@@ -19,6 +19,7 @@ import (
 	"writ/internal/base/fault/boundary"
 	"writ/internal/base/util/pause"
 	"writ/internal/base/util/protoref"
+	"writ/internal/base/util/stack"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -146,6 +147,7 @@ const (
 // run makes the attempt, unless its commit has failed. It then offers the result to the entity until that is committed, or
 // the leadership ends. It runs in its own goroutine, and reads only those fields of the activation that never change.
 func (dc *directCall) run(commitErr error) {
+	stack.Grow()
 	a, release := dc.owner, sync.OnceFunc(dc.release)
 	defer release()
 	ctx, cancel := context.WithCancel(a.leadership.Context())

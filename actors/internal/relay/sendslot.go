@@ -5,6 +5,8 @@ import (
 	"runtime"
 	"slices"
 	"time"
+
+	"writ/internal/base/util/stack"
 )
 
 // A batch is open until its slowest lane is answered. For each open batch beyond maxOpenBatches, a route (the queue
@@ -91,6 +93,7 @@ func (s *Sender) schedule(d *sendSlot, slowdown time.Duration) {
 	d.pausing = pause > slowdown
 	d.timer = time.AfterFunc(max(pause, slowdown, s.shortestWait()), func() {
 		defer s.wg.Done()
+		stack.Grow()
 		runtime.Gosched()
 		s.dispatch(d.node, s.fill(d))
 	})
