@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"writ/internal/base/util/pause"
 )
 
 // These name the rows of "make peers-versions".
@@ -151,6 +153,10 @@ func besideCleanup(start prepare) prepare {
 	}
 }
 
+// firstReports is how long a new worker may need to tell all nodes that it keeps its results. Until then, most calls go
+// through their ledgers.
+const firstReports = 2 * time.Second
+
 // fromOneClient is for counting commits, which no two orders then share. That needs no warm-up.
 func fromOneClient(start prepare) prepare {
 	return func(ctx context.Context, r *run) (*load, caller, func() error, error) {
@@ -158,6 +164,7 @@ func fromOneClient(start prepare) prepare {
 		l, via, audit, err := start(ctx, r)
 		if err == nil {
 			l.clients = 1
+			pause.For(ctx, firstReports)
 		}
 		return l, via, audit, err
 	}
