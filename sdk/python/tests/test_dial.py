@@ -1,9 +1,16 @@
 """Checks how the clients cope with dead addresses, lost connections and slow lookups."""
 
 import asyncio
+import select
+import shutil
 import socket
+import ssl
+import subprocess
+import tempfile
 import threading
 import unittest
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from unittest.mock import patch
 
@@ -99,3 +106,41 @@ class AsyncDialTest(SyncDialTest):
 
     def submit(self):
         return asyncio.run_coroutine_threadsafe(super().submit(), self.loop).result()
+
+
+@unittest.skipUnless(shutil.which("openssl"), "openssl is not installed")
+class TlsTest(unittest.TestCase):
+    def setUp(self):
+        self.server_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        self.server_tls.num_tickets = 0  # reading a session ticket would clear the error
+        with tempfile.TemporaryDirectory() as dir:
+            command = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=node -out cert -keyout key"
+            command += " -addext subjectAltName=IP:127.0.0.1"
+            subprocess.run(command.split(), cwd=dir, check=True, capture_output=True)
+            self.server_tls.load_cert_chain(f"{dir}/cert", f"{dir}/key")
+            self.client_tls = ssl.create_default_context(cafile=f"{dir}/cert")
+
+    def connect(self):
+        """Returns both ends of a new connection. The server's handshake runs in another thread."""
+        with socket.create_server(("127.0.0.1", 0)) as server, ThreadPoolExecutor() as pool:
+            accepted = pool.submit(lambda: self.server_tls.wrap_socket(server.accept()[0], server_side=True))
+            host, port = server.getsockname()
+            ours = _dial.Openings().open(lambda: _dial.connect_node(host, port, self.client_tls, host)[0], 60)
+            theirs = accepted.result()
+        self.addCleanup(ours.close)
+        self.addCleanup(theirs.close)
+        return ours, theirs
+
+    def test_broken_pipe_leaves_the_next_connection_alone(self):
+        ours, theirs = self.connect()
+        theirs.close()
+        ours.sendall(b"pong")
+        reset = select.poll()
+        reset.register(ours, select.POLLHUP)
+        reset.poll()
+        with suppress(OSError):
+            ours.recv(1)
+
+        ours, theirs = self.connect()
+        ours.settimeout(0)
+        self.assertRaises(ssl.SSLWantReadError, ours.recv, 1)
