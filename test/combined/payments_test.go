@@ -27,6 +27,7 @@ const (
 func (a *application) setUpPayments() {
 	w := a.w
 	a.processor.start()
+	w.credentials.Expect("the signature is not accepted: its time") // sendWebhook allows that only while a clock is wrong
 	w.writeFile("secrets/"+sourceName, base64.StdEncoding.EncodeToString([]byte(webhookSecret)))
 	sinks := fmt.Sprintf(`{%q: {"tenants": ["*"], "http": {"url": "http://%s/charges", "key_window": %q}}}`, sinkName, processorAddress, a.processor.keyWindow)
 	sources := fmt.Sprintf(`{%q: {"tenant": %q, "webhook": {"secret": "secret:%s"}}}`, sourceName, tenants()[0], sourceName)
