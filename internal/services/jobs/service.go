@@ -20,6 +20,7 @@ import (
 	"writ/internal/base/format"
 	"writ/internal/base/lineage"
 	"writ/internal/base/task"
+	"writ/internal/base/util/pause"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -27,6 +28,9 @@ import (
 // maxCommand limits the size of a job's command, because the command is stored again each time the job saves
 // its progress.
 const maxCommand = 64 << 10
+
+// interruptionWait limits how long a read waits for the runners to end the jobs that a restore has interrupted.
+const interruptionWait = 3 * poll
 
 var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
 
@@ -263,8 +267,7 @@ func (s *Service) Failures(ctx context.Context, req *nodev1.ListJobFailuresReque
 
 // Get returns one job.
 func (s *Service) Get(ctx context.Context, req *nodev1.GetJobRequest) (*nodev1.Job, error) {
-	stored := &nodev1.StoredJob{}
-	err := s.read(ctx, req, stored)
+	stored, err := s.readCurrent(ctx, req, time.Now().Add(interruptionWait))
 	if err == nil && stored.GetJob() == nil {
 		err = errNoJob(req.GetTenant(), req.GetName())
 	}
@@ -274,7 +277,33 @@ func (s *Service) Get(ctx context.Context, req *nodev1.GetJobRequest) (*nodev1.J
 // List returns a page of the jobs. The first has all that are unfinished.
 func (s *Service) List(ctx context.Context, req *nodev1.ListJobsRequest) (*nodev1.ListJobsResponse, error) {
 	res := &nodev1.ListJobsResponse{}
+	if err := s.read(ctx, req, res); err != nil || lineage.Of(s.cfg.Meta()).Epoch == 0 {
+		return res, err
+	}
+	deadline := time.Now().Add(interruptionWait)
+	for _, job := range res.GetJobs() {
+		if Finished(job) {
+			continue
+		}
+		one := &nodev1.GetJobRequest{Tenant: job.GetSpec().GetTenant(), Name: job.GetSpec().GetName()}
+		if _, err := s.readCurrent(ctx, one, deadline); err != nil {
+			return nil, err
+		}
+	}
 	return res, s.read(ctx, req, res)
+}
+
+// readCurrent reads a job. If a restore has interrupted it, readCurrent waits until its runner has recorded that, or until
+// the deadline, so that it does not seem to be running or paused.
+func (s *Service) readCurrent(ctx context.Context, req *nodev1.GetJobRequest, deadline time.Time) (*nodev1.StoredJob, error) {
+	for {
+		stored := &nodev1.StoredJob{}
+		err := s.read(ctx, req, stored)
+		outdated := stored.GetJob() != nil && !Finished(stored.GetJob()) && stored.GetEpoch() < lineage.Of(s.cfg.Meta()).Epoch
+		if err != nil || !outdated || time.Now().After(deadline) || !pause.For(ctx, poll/10) {
+			return stored, err
+		}
+	}
 }
 
 func holder() *writv1.EntityRef { return &writv1.EntityRef{Kind: Ref().Kind, Id: Ref().ID} }

@@ -1,11 +1,19 @@
 package jobs
 
 import (
+	"context"
+	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
 	"writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
 )
 
 func TestAStartingNodeDoesNotDenyThatAJobExists(t *testing.T) {
@@ -13,5 +21,54 @@ func TestAStartingNodeDoesNotDenyThatAJobExists(t *testing.T) {
 	_, err := s.Change(t.Context(), &nodev1.ChangeJobRequest{Tenant: "acme", Name: "fees", Action: nodev1.ChangeJobRequest_PAUSE})
 	if entity.ReasonOf(err) != entity.NotExecuted {
 		t.Errorf("got %v, want a refusal that can be retried", err)
+	}
+}
+
+// restoredWithJob returns the service of a restored cluster with the job "a" from before the restore. The second result
+// takes the step with which a runner ends that job.
+func restoredWithJob(t *testing.T) (_ *Service, interrupt func()) {
+	t.Helper()
+	var mu sync.Mutex
+	s := newStore(t)
+	job := s.must(s.start("a"))
+	meta := &nodev1.MetaState{Restores: []*nodev1.Restore{{Epoch: 1}}}
+	answer := func(_ context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+		mu.Lock()
+		defer mu.Unlock()
+		var state proto.Message = s.must(get(s.c, s.all, &nodev1.GetJobRequest{Tenant: "t", Name: "a"}))
+		if req.GetRead().GetQuery().MessageIs(&nodev1.ListJobsRequest{}) {
+			state, _ = list(s.c, s.all, &nodev1.ListJobsRequest{})
+		}
+		packed, err := anypb.New(state)
+		return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Read{Read: &writv1.ReadResponse{State: packed}}}, err
+	}
+	service := New(Config{Format: func() uint32 { return format.Max }, Meta: func() *nodev1.MetaState { return meta }, Forward: answer})
+	return service, func() {
+		mu.Lock()
+		defer mu.Unlock()
+		s.advance(job, &nodev1.JobStep{Epoch: 1})
+	}
+}
+
+func TestReadsAfterARestoreAwaitTheInterruption(t *testing.T) {
+	for name, read := range map[string]func(context.Context, *Service) (*nodev1.Job, error){
+		"get": func(ctx context.Context, s *Service) (*nodev1.Job, error) {
+			return s.Get(ctx, &nodev1.GetJobRequest{Tenant: "t", Name: "a"})
+		},
+		"list": func(ctx context.Context, s *Service) (*nodev1.Job, error) {
+			res, err := s.List(ctx, &nodev1.ListJobsRequest{})
+			return res.GetJobs()[0], err
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s, interrupt := restoredWithJob(t)
+			if job, err := read(t.Context(), s); err != nil || job.GetState() != nodev1.Job_RUNNING {
+				t.Errorf("%s without a runner: got %v, %v, want the job as it is stored", name, job, err)
+			}
+			time.AfterFunc(poll, interrupt)
+			if job, err := read(t.Context(), s); err != nil || job.GetState() != nodev1.Job_INTERRUPTED {
+				t.Errorf("%s: got %v, %v, want an interrupted job", name, job, err)
+			}
+		})
 	}
 }
