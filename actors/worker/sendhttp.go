@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"net/http/httptrace"
 	"net/url"
 	"sync/atomic"
 	"time"
@@ -41,16 +40,18 @@ func SendHTTP(client *http.Client, request *http.Request) (*http.Response, error
 	defer giveUp.Stop()
 	careful := *client
 	careful.CheckRedirect = checkRedirect(client.CheckRedirect)
-	careful.Transport = httponce.Transport{Base: client.Transport, Unprocessed: func(r *http.Request) {
-		if r.Response == nil { // it does not follow a redirect
-			connected.Store(false)
-			giveUp.Reset(patience)
-		}
-	}}
-	response, err := careful.Do(request.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GetConn: func(string) { sought.Store(true) }, // a custom transport may report nothing
-		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
-	})))
+	careful.Transport = httponce.Transport{
+		Base:      client.Transport,
+		Seeking:   func() { sought.Store(true) }, // a custom transport may report nothing
+		Connected: func() { connected.Store(true) },
+		Unprocessed: func(r *http.Request) {
+			if r.Response == nil { // it does not follow a redirect
+				connected.Store(false)
+				giveUp.Reset(patience)
+			}
+		},
+	}
+	response, err := careful.Do(request.WithContext(ctx))
 	if err == nil || !sought.Load() || connected.Load() {
 		return response, err
 	}

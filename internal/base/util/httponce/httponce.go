@@ -17,20 +17,31 @@ var ErrLost = errors.New("the connection broke after the request was sent")
 // Context returns a context for one request and its redirects. It ends with [ErrLost] before the transport sends a
 // request after one that has got no answer.
 func Context(parent context.Context) context.Context {
+	ctx, g := withGuard(parent)
+	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: g.wrote, GotFirstResponseByte: g.answered, GotConn: g.gotConn})
+}
+
+// guard cancels a request that the transport is about to repeat.
+type guard struct {
+	cancel     context.CancelCauseFunc
+	unanswered atomic.Int32 // a count, because HTTP/2 can report an answer before its request
+}
+
+func withGuard(parent context.Context) (context.Context, *guard) {
 	ctx, cancel := context.WithCancelCause(parent)
-	var unanswered atomic.Int32 // a count, because HTTP/2 can report an answer before its request
-	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		WroteHeaders:         func() { unanswered.Add(1) },
-		GotFirstResponseByte: func() { unanswered.Add(-1) },
-		GotConn: func(info httptrace.GotConnInfo) {
-			if unanswered.Load() <= 0 {
-				return
-			}
-			cancel(ErrLost)
-			// HTTP/1 writes before it looks at the context. HTTP/2 does not, and other requests share its connection.
-			if !isHTTP2(info.Conn) {
-				_ = info.Conn.Close()
-			}
-		},
-	})
+	return ctx, &guard{cancel: cancel}
+}
+
+func (g *guard) wrote()    { g.unanswered.Add(1) }
+func (g *guard) answered() { g.unanswered.Add(-1) }
+
+func (g *guard) gotConn(info httptrace.GotConnInfo) {
+	if g.unanswered.Load() <= 0 {
+		return
+	}
+	g.cancel(ErrLost)
+	// HTTP/1 writes before it looks at the context. HTTP/2 does not, and other requests share its connection.
+	if !isHTTP2(info.Conn) {
+		_ = info.Conn.Close()
+	}
 }

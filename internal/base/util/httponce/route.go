@@ -97,18 +97,14 @@ type watch struct {
 	diversion error
 }
 
-// watch returns the context of a try. The argument repeatable says whether its body can be read again.
-func (r *route) watch(ctx context.Context, repeatable bool) (context.Context, *watch) {
+// watch returns the context of a try, and what observes it.
+func (r *route) watch(ctx context.Context) (context.Context, *watch) {
 	w := &watch{base: r.base, stallCheck: socket.LostAfter / 2}
 	if end, ok := ctx.Deadline(); ok {
 		w.stallCheck = min(w.stallCheck, time.Until(end)/2)
 	}
 	ctx, w.cancel = context.WithCancelCause(ctx)
-	trace := &httptrace.ClientTrace{GotConn: w.gotConn}
-	if repeatable && !r.detoured && usesStandardDialer(r.base) {
-		trace.DNSDone, trace.ConnectDone = w.resolved, w.connected
-	}
-	return httptrace.WithClientTrace(ctx, trace), w
+	return ctx, w
 }
 
 // usesStandardDialer reports whether a transport dials with a net.Dialer, which tries the addresses of a family in turn.

@@ -31,6 +31,8 @@ var unprocessed = regexp.MustCompile(`^[^"]*(Transport received (Server's gracef
 type Transport struct {
 	// Base defaults to http.DefaultTransport.
 	Base http.RoundTripper
+	// Seeking is called when a try begins to look for a connection, and Connected when it has one. They may be nil.
+	Seeking, Connected func()
 	// Unprocessed is called after each try that has got a connection, but has certainly had no effect. It may be nil.
 	Unprocessed func(*http.Request)
 }
@@ -39,7 +41,7 @@ type Transport struct {
 func (t Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 	body, way := request.Body, &route{base: cmp.Or(t.Base, http.DefaultTransport)}
 	for refusals := 0; ; {
-		r := try(request, body, way)
+		r := t.try(request, body, way)
 		if !r.safe {
 			return r.response, r.err
 		}
@@ -82,24 +84,48 @@ type result struct {
 
 func hasBody(r *http.Request) bool { return r.Body != nil && r.Body != http.NoBody }
 
+func notify(f func()) {
+	if f != nil {
+		f()
+	}
+}
+
 // try sends a request at most once.
-func try(request *http.Request, body io.ReadCloser, way *route) result {
+func (t Transport) try(request *http.Request, body io.ReadCloser, way *route) result {
 	var once *http.Request
 	var connected, answered atomic.Bool
 	var written atomic.Int32
 	repeatable := !hasBody(request) || request.GetBody != nil
-	ctx, watch := way.watch(Context(request.Context()), repeatable)
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GotConn:              func(httptrace.GotConnInfo) { connected.Store(true) },
-		GotFirstResponseByte: func() { answered.Store(true) },
-		WroteHeaders:         func() { written.Add(1) },
+	ctx, guard := withGuard(request.Context())
+	ctx, watch := way.watch(ctx)
+	// One trace serves all observers, because httptrace combines several by reflection.
+	trace := &httptrace.ClientTrace{
+		GetConn: func(string) { notify(t.Seeking) },
+		GotConn: func(info httptrace.GotConnInfo) {
+			connected.Store(true)
+			watch.gotConn(info)
+			guard.gotConn(info)
+			notify(t.Connected)
+		},
+		GotFirstResponseByte: func() {
+			answered.Store(true)
+			guard.answered()
+		},
+		WroteHeaders: func() {
+			written.Add(1)
+			guard.wrote()
+		},
 		WroteHeaderField: func(name string, _ []string) {
 			// HTTP/2 silently repeats a request without a body. By now it has decided to send none.
 			if name == ":method" && !hasBody(once) {
 				once.Body = io.NopCloser(strings.NewReader(""))
 			}
 		},
-	})
+	}
+	if repeatable && !way.detoured && usesStandardDialer(way.base) {
+		trace.DNSDone, trace.ConnectDone = watch.resolved, watch.connected
+	}
+	ctx = httptrace.WithClientTrace(ctx, trace)
 	once = request.WithContext(ctx)
 	once.Body, once.Close = body, once.Close || way.retire
 	kept := &keptBody{ReadCloser: body, watch: watch}
