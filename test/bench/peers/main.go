@@ -129,15 +129,18 @@ func main() {
 	}
 	if o.clients {
 		// Shorter runs depend on whether a flush or the growth of the heap happens to fall into them.
-		o.entities, o.duration, rows = 100_000, 15*time.Second, clientRows()
+		o.entities, o.duration = 100_000, 15*time.Second
+		rows = clientRows()
 		flag.Parse()
 	}
 	if o.restate {
-		o.warmup, o.duration, rows = 4*time.Second, 5*time.Second, restateRows() // Node.js compiles for some seconds
+		o.warmup, o.duration = 4*time.Second, 5*time.Second // Node.js compiles for some seconds
+		rows = restateRows()
 		flag.Parse()
 	}
 	if o.versions {
-		o.warmup, o.duration, rows = 4*time.Second, 15*time.Second, versionRows()
+		o.warmup, o.duration = 4*time.Second, 15*time.Second
+		rows = versionRows()
 		flag.Parse()
 	}
 	entities = o.entities
