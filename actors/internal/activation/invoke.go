@@ -148,12 +148,14 @@ func (a *activation) newContext(d *decision, inv invocation) *entity.Context {
 		ctx.SetCaller(&entity.Caller{Timer: d.fired.name})
 		ctx.SetDue(time.Unix(0, d.fired.timer.GetDue()).UTC())
 	}
+	awaited := d.from.awaited
 	if inv.step != nil {
 		entityext.SagaOf(ctx).Input = inv.step
+		awaited = nil // it is the saga's own reply, which handlers do not see, so save the lookup
 	}
 	entityext.SetTraceparent(ctx, d.from.trace)
 	ctx.SetTables(upgrading(a.def, currentTables{a}))
-	a.replies.offer(ctx, d.from.awaited)
+	a.replies.offer(ctx, awaited)
 	part := entityext.Of(ctx)
 	part.Registry = entityext.Of(a.cfg.Registry)
 	part.Urgency = &a.scheduler

@@ -263,9 +263,8 @@ func (h *call) newTask(first step, ahead entityext.Lookahead, chainLimit int) (*
 	}
 	t.failedOn = h.pool.retries.find(t.ref, &t.steps[0])
 	t.addSmallTables(h.inner.Tables())
-	// A saga's command is nearly always pending, but its steps rarely ask for it.
-	if stored := h.inner.StoredReplies(); h.role != Query && (h.role != Saga || stored == nil) {
-		if err := t.addPending(stored, false); err != nil {
+	if h.role != Query {
+		if err := t.addPending(h.inner.StoredReplies(), false); err != nil {
 			return nil, nil, err
 		}
 	}

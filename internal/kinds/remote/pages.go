@@ -101,14 +101,14 @@ func (t *task) addPending(stored entity.StoredReplies, all bool) error {
 	return err
 }
 
-// supply extends the task with the data that the worker has asked for: a page of table entries, or pending
-// replies. The worker does not say which replies, and all of them may be too many, so the message's own comes first.
+// supply extends the task with the data that the worker has asked for: a page of table entries, or all of the
+// entity's pending replies.
 func (t *task) supply(c internals, need *workerproto.Need) error {
 	if need.Pending {
 		if t.allPending != nil {
 			return errors.New("the worker asked for the pending replies, which it had got")
 		}
-		if err := t.addPending(c.StoredReplies(), t.pending != nil); err != nil {
+		if err := t.addPending(c.StoredReplies(), true); err != nil {
 			return err
 		}
 		return t.checkRead()

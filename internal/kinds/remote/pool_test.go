@@ -406,38 +406,6 @@ func TestBadResultsFailTheHandler(t *testing.T) {
 	}
 }
 
-// storedReplies holds an entity's pending replies. The first is that of the current message.
-type storedReplies []entity.StoredReply
-
-func (s storedReplies) Find(all bool) ([]entity.StoredReply, error) {
-	if all {
-		return s, nil
-	}
-	return s[:1], nil
-}
-
-func TestASagaStepGetsPendingRepliesOnDemand(t *testing.T) {
-	withRig(t, func(t *testing.T, r rig) {
-		var got []string
-		r.connect(func(c net.Conn, in *workerproto.Frame) {
-			step := in.Tasks[0].Steps[0]
-			got = append(got, fmt.Sprintf("%d of %d", len(step.Pending), len(step.AllPending)))
-			if step.AllPending == nil {
-				answering(`{"need":{"pending":true}}`, nil)(c, in)
-			} else {
-				answering(`{}`, nil)(c, in)
-			}
-		})
-		c := newContext()
-		c.SetReplies(storedReplies{{Name: "own"}, {Name: "other"}})
-		entityext.SagaOf(c).Input = &entityext.StepInput{Step: "charge"}
-		_, err := r.Handler(r.kind, Saga)(c, boxType.New().Interface(), &v1.Add{})
-		if want := "0 of 0, 1 of 0, 1 of 2"; err != nil || strings.Join(got, ", ") != want {
-			t.Errorf("the worker got the pending replies %q, and the step ended with %v; want %s", got, err, want)
-		}
-	})
-}
-
 // FuzzResult checks that no answer of a worker makes the node panic or hang, or stores an unreadable state.
 func FuzzResult(f *testing.F) {
 	for result := range badResults() {
