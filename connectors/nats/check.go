@@ -76,8 +76,6 @@ func accepts(info *nats.StreamInfo) error {
 // mayPublish reports whether the user is allowed to publish to the subject. It asks the server for the user's
 // permissions, which NATS 2.10 and later report. If the server does not answer, mayPublish returns true.
 func mayPublish(ctx context.Context, conn *nats.Conn, subject []string) bool {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
 	var info struct {
 		Data struct {
 			Permissions struct {
@@ -85,13 +83,22 @@ func mayPublish(ctx context.Context, conn *nats.Conn, subject []string) bool {
 			}
 		}
 	}
-	reply, err := conn.RequestWithContext(ctx, "$SYS.REQ.USER.INFO", nil)
+	reply, err := userInfo(ctx, conn, time.Second)
+	if errors.Is(err, context.DeadlineExceeded) && !deniedCheck(conn) { // the server is only slow
+		reply, err = userInfo(ctx, conn, queryTimeout)
+	}
 	if err != nil || json.Unmarshal(reply.Data, &info) != nil {
 		return true
 	}
 	rules := info.Data.Permissions.Publish
 	allowed := len(rules.Allow) == 0 || slices.ContainsFunc(rules.Allow, func(rule string) bool { return matches(rule, subject, true) })
 	return allowed && !slices.ContainsFunc(rules.Deny, func(rule string) bool { return matches(rule, subject, false) })
+}
+
+func userInfo(ctx context.Context, conn *nats.Conn, timeout time.Duration) (*nats.Msg, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return conn.RequestWithContext(ctx, "$SYS.REQ.USER.INFO", nil)
 }
 
 // matches reports whether a permission rule covers a subject, which is given as its dot-separated words. A
