@@ -77,12 +77,10 @@ func TestPackage(t *testing.T) {
 	})
 	t.Run("the default settings work", func(t *testing.T) { runUnits(t, sh, ownAddress()) })
 	t.Run("the settings for TLS work", func(t *testing.T) {
-		need(t, "openssl")
 		addr := ownAddress()
-		// The certificates are made by the manual's own commands.
 		sh.run(t, `rm -r root/var/lib/writ writ-backup; cd root/etc/writ
-			sed -n '/new="openssl/,/subjectAltName/p' "$TREE/docs/operate/security.md" | sed s/127.0.0.1/`+addr+`/ | bash -e
-			openssl rand -base64 32 >gossip.key
+			"$PROGRAM" security init n1=`+addr+`
+			cp writ-credentials/public/ca.crt writ-credentials/cluster/gossip.key writ-credentials/nodes/n1/* .
 			sed -i -E "s,^#(WRIT_(TLS_[A-Z]+|CA|GOSSIP_KEY_FILE))=,\1=$HERE/root," writ.env backup.env`)
 		sh.env = append(sh.env, "WRIT_CA="+sh.run(t, `echo "$HERE/root/etc/writ/ca.crt"`))
 		runUnits(t, sh, addr)
