@@ -146,6 +146,10 @@ func (w *world) checkExpired(q *request, failure *client.Error) error {
 	if q.Kind == string(visitKind) {
 		window = visitWindow
 	}
+	isShipment := q.Kind == string(shipperKind)
+	if isShipment {
+		window = clusterWindow
+	}
 	if q.kind != nil {
 		window = q.kind.shortestWindow(w, q.issuedAt.Add(-time.Minute))
 	}
@@ -156,6 +160,7 @@ func (w *world) checkExpired(q *request, failure *client.Error) error {
 	earliest := q.issuedAt.Add(window - clockTolerance)
 	switch {
 	case w.was(rolledBack, q.issuedAt, time.Now()), !stored && w.application.wasAhead(q.kind, q.issuedAt):
+	case !stored && isShipment && w.was(clockBelieved, q.issuedAt.Add(-clusterWindow), q.issuedAt): // like wasAhead
 	case time.Now().Before(earliest):
 		return violated("a key does not expire within its window", "%v, %v after it was issued: %v", q, time.Since(q.issuedAt), failure)
 	case stored && w.lasted(allClocksWrong, earliest) && !w.was(clockBelieved|clockHeld, earliest, time.Now()):
