@@ -23,10 +23,17 @@ await() {
 }
 booked() { logged $calls 'payment begins'; }
 answered() { curl -fsS "$at:7401/v1/till/$1" | grep -q '"free":"1"'; }
+# offered sends a command once, and returns 1 for a status after which the manual says to retry. The workers start
+# together with the nodes, so they may connect only after the deploy. Until then, a command gets 409.
+offered() {
+	case $(curl -sS -o "$work/answer" -w '%{http_code}' "$at:7401/v1/till/$1/Offer" -H 'Content-Type: application/json' -H 'Idempotency-Key: k' -d '{"seats": 1}') in
+	200) ;;
+	409 | 429 | 5??) cat "$work/answer" && return 1 ;;
+	*) cat "$work/answer" && exit 1 ;;
+	esac
+}
 
-for n in $(seq $calls); do
-	curl -fsS --retry 10 "$at:7401/v1/till/$n/Offer" -H 'Content-Type: application/json' -H 'Idempotency-Key: k' -d '{"seats": 1}'
-done
+for n in $(seq $calls); do await offered "$n"; done
 await booked
 docker-compose restart
 for n in $(seq $calls); do await answered "$n"; done
