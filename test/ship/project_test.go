@@ -30,6 +30,9 @@ func TestProjectOfATeammate(t *testing.T) {
 			sh := newShell(t)
 			sh.run(t, `cd "$TREE"; "$PROGRAM" new --lang `+language+` "$HERE/shop"; . scripts/versions; grep "^FROM `+c.image+`" "$HERE/shop/Dockerfile"`)
 			script := followReadme
+			if language == "go" {
+				script += "go test ./...\n" // the README's first command does not compile the nodes
+			}
 			if c.serverTest != "" {
 				script += "[ ! -e package.json ] || npm prune --no-package-lock\n" // as any further install does
 				script += "seq 8 | xargs -P 8 -I {} " + c.serverTest

@@ -73,7 +73,7 @@ func (c *newCommand) Run(ctx context.Context, std streams) error {
 	if project.Tidy {
 		fmt.Fprintln(std.out, "  go mod tidy")
 	}
-	_, err = fmt.Fprintln(std.out, "  go test ./...\n  go run . dev -- go run ./worker")
+	_, err = fmt.Fprintln(std.out, "  go test ./kinds ./worker\n  go run . dev -- go run ./worker")
 	return err
 }
 
