@@ -91,7 +91,7 @@ func (c *readCommand) query(ctx context.Context, cl *client.Client, types *admin
 		}
 		query, err = commandjson.Command(types, full, fields)
 	}
-	if err != nil && !adminclient.Unreachable(err) {
+	if err != nil && !adminclient.Unavailable(err) {
 		err = &exitcode.RefusedError{Err: fmt.Errorf("query %s: %w", c.Query, err)}
 	}
 	return query, err

@@ -168,7 +168,7 @@ func (c *submitCommand) resolve(ctx context.Context, std streams, cl *client.Cli
 			command, err = c.command(types, std)
 		}
 	}
-	if err == nil || adminclient.Unreachable(err) {
+	if err == nil || adminclient.Unavailable(err) {
 		return command, err
 	}
 	// An earlier version of the kind may have executed what the current one refuses.
@@ -196,7 +196,7 @@ func (c *submitCommand) command(types *adminclient.Types, std streams) (*anypb.A
 		return nil, usage("%s: %w; give the command's fields in single quotation marks, e.g. %s '{\"amount_minor\":5}'", flag, err, flag)
 	}
 	command, err := commandjson.Command(types, c.Command, fields)
-	if adminclient.IsUnknownType(err) || err != nil && adminclient.Unreachable(err) {
+	if adminclient.IsUnknownType(err) || err != nil && adminclient.Unavailable(err) {
 		return nil, err
 	}
 	if err != nil {

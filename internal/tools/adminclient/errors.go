@@ -98,3 +98,9 @@ func Unreachable(err error) bool {
 	st := status.Convert(err)
 	return (st.Code() == codes.Unavailable || st.Code() == codes.DeadlineExceeded) && ReasonOf(st) == ""
 }
+
+// Unavailable reports whether err means that no node has answered, or that the nodes cannot serve a call just now.
+// Such an error says nothing about the call's content.
+func Unavailable(err error) bool {
+	return Unreachable(err) || ReasonOf(status.Convert(err)) == client.ReasonNotExecuted
+}

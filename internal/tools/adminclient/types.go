@@ -182,7 +182,7 @@ func (e *unknownTypeError) Error() string {
 	return fmt.Sprintf("message type %q is known neither to this binary nor to the node; give its full name, e.g. writ.account.v1.Deposit", e.name)
 }
 
-// ask fetches a message's descriptors from a node.
+// ask fetches a message's descriptors from a node, or from another one if that is starting or cut off.
 func (m *Types) ask(name protoreflect.FullName) error {
 	if !name.IsValid() {
 		return &unknownTypeError{name}
@@ -194,7 +194,11 @@ func (m *Types) ask(name protoreflect.FullName) error {
 	if m.kind != "" {
 		ctx = metadata.AppendToOutgoingContext(ctx, header.Kind, url.PathEscape(m.kind))
 	}
-	files, err := describe(ctx, m.conn, name)
+	var files [][]byte
+	err := m.conn.invoke(ctx, true, func(n *nodeConn) (err error) {
+		files, err = describe(ctx, n, name)
+		return err
+	})
 	if err != nil {
 		return err
 	}

@@ -96,7 +96,7 @@ func parseLine(schemas *adminclient.Schemas, o fileObject) (*commandLine, error)
 			l.command, err = commandjson.Command(m, "", member)
 			if err != nil {
 				refusal = fmt.Errorf(`"command": %w`, err)
-				if name := member.Get("@type"); name == nil || name.Sort != commandjson.Text || name.Text == "" || adminclient.Unreachable(err) {
+				if name := member.Get("@type"); name == nil || name.Sort != commandjson.Text || name.Text == "" || adminclient.Unavailable(err) {
 					return nil, refusal
 				}
 				l.command = m.Stored().Retry("", member)

@@ -109,7 +109,7 @@ const maxRemembered = 10_000
 func (c *fileCheck) line(ctx context.Context, o fileObject) (*commandLine, error) {
 	c.lines++
 	l, err := parseLine(c.types, o)
-	if err != nil && adminclient.Unreachable(err) {
+	if err != nil && adminclient.Unavailable(err) {
 		return nil, &askError{err}
 	}
 	if l == nil {

@@ -108,7 +108,7 @@ func ResultOf(err error) Result {
 		default:
 			v.Status = NotExecuted
 		}
-	} else if adminclient.Unreachable(err) {
+	} else if adminclient.Unavailable(err) {
 		v.Reason, v.Status = client.ReasonNotExecuted, NotExecuted
 	}
 	v.Message = strings.TrimPrefix(v.Message, v.Reason+": ")
