@@ -120,7 +120,7 @@ func (u *Update) Apply() error {
 	}
 	replaced, err := replaceManual(u.project, u.manual)
 	if err != nil {
-		return fmt.Errorf("the library is up to date, but the manual is not: %w", err)
+		return fmt.Errorf("the library is up to date, but the manual in %s is not: %w", manualDir, err)
 	}
 	if replaced {
 		u.Written = append(u.Written, manualDir)
