@@ -52,45 +52,96 @@ func needPageCache(t *testing.T) {
 	}
 }
 
-// A thin volume runs full, is enlarged, and the node restarts without a remount.
-func TestRestartAfterAFullPool(t *testing.T) {
+// A thinVolume holds the data of a cluster's only node.
+type thinVolume struct {
+	c     *cluster
+	dir   string
+	value string
+}
+
+func (v thinVolume) shell(script string) error {
+	cmd := exec.Command("sh", "-ec", script)
+	cmd.Dir = v.dir
+	out, err := cmd.CombinedOutput()
+	return wrap(string(out), err)
+}
+
+// stopOnFullPool writes to a thin volume until its pool is full, stops the node, and makes room again.
+func stopOnFullPool(t *testing.T) thinVolume {
+	t.Helper()
 	if testing.Short() || os.Geteuid() != 0 {
 		t.Skip("SKIP: a loop device needs root, and is not for the quick tests")
 	}
-	dir := t.TempDir()
-	shell := func(script string) error {
-		cmd := exec.Command("sh", "-ec", script)
-		cmd.Dir = dir
-		out, err := cmd.CombinedOutput()
-		return wrap(string(out), err)
-	}
-	t.Cleanup(func() { _ = shell("umount -l volume pool") }) // they may not be mounted
-	if err := shell(`mkdir pool volume; mount -t tmpfs -o size=200m pool pool; truncate -s 128M pool/image
+	v := thinVolume{dir: t.TempDir(), value: noise(400 << 10)}
+	t.Cleanup(func() { _ = v.shell("umount -l volume pool") }) // they may not be mounted
+	if err := v.shell(`mkdir pool volume; mount -t tmpfs -o size=200m pool pool; truncate -s 128M pool/image
 		mkfs.ext4 -q -b 4096 -E lazy_itable_init=0,lazy_journal_init=0 pool/image; fallocate -l 128M pool/image
 		mount -o loop pool/image volume; fstrim volume`); err != nil {
 		t.Skip("SKIP: cannot mount a thin volume:", err)
 	}
-	c := newCluster(t, 1, nil)
-	c.dirs["a"] = filepath.Join(dir, "volume", "a")
-	c.startAll(1)
-	value := noise(400 << 10)
-	c.write(0, "before", 0, value)
-	_, l := c.leadership(0, 0)
-	noError(t, shell("sync -f volume; ! cat /dev/zero >pool/filler"))
-	for i := 0; propose(l, commitOf(fmt.Sprint(i), 0, value)) == nil; i++ {
+	v.c = newCluster(t, 1, nil)
+	v.c.dirs["a"] = filepath.Join(v.dir, "volume", "a")
+	v.c.startAll(1)
+	v.c.write(0, "before", 0, v.value)
+	_, l := v.c.leadership(0, 0)
+	noError(t, v.shell("sync -f volume; ! cat /dev/zero >pool/filler"))
+	for i := 0; propose(l, commitOf(fmt.Sprint(i), 0, v.value)) == nil; i++ {
 		if i == 80 {
 			t.Skip("SKIP: the volume is not thin, because it takes 32 MB on a full pool")
 		}
 	}
-	_ = c.stop("a") // it repeats the failure
-	noError(t, shell("rm pool/filler"))
-	c.startAll(1)
-	c.write(0, "after", 0, value)
-	path := c.host("a").Replica(0).path()
+	_ = v.c.stop("a") // it repeats the failure
+	noError(t, v.shell("rm pool/filler"))
+	return v
+}
+
+// restart starts the node, and checks its old and new data. If the node cannot read its log, restart first remounts
+// the volume, as the manual advises.
+func (v thinVolume) restart(t *testing.T) (remounted bool) {
+	t.Helper()
+	c := v.c
+	config := c.config("a")
+	h, err := NewHost(config)
+	if remounted = errors.Is(err, syscall.EIO); remounted {
+		t.Log("remounting after:", err)
+		_ = config.Listener.Close() // the host may have closed it
+		noError(t, v.shell("umount volume; mount -o loop pool/image volume"))
+		h, err = NewHost(c.config("a"))
+	}
+	noError(t, err)
+	c.add("a", h)
+	c.openAll(0)
+	c.write(0, "after", 0, v.value)
+	path := h.Replica(0).path()
 	noError(t, errors.Join(c.stop("a"), system.DistrustCache(path)))
 	c.startAll(1)
-	c.wantEverywhere(0, "before", value)
-	c.wantEverywhere(0, "after", value)
+	c.wantEverywhere(0, "before", v.value)
+	c.wantEverywhere(0, "after", v.value)
+	return remounted
+}
+
+// The node restarts without a remount while the pages of the failed write are cached. The kernel may reclaim them at
+// any moment, but a node that drops them itself needs a remount every time.
+func TestRestartAfterAFullPool(t *testing.T) {
+	for range 3 {
+		if remounted := stopOnFullPool(t).restart(t); !remounted {
+			return
+		}
+	}
+	t.Error("each restart needed a remount")
+}
+
+// Without those pages, some kernels cannot read the log until a remount. No acknowledged write is lost.
+func TestRestartAfterAFullPoolWithAColdCache(t *testing.T) {
+	v := stopOnFullPool(t)
+	logs, err := filepath.Glob(filepath.Join(v.c.dirs["a"], logDir, "*.log"))
+	if len(logs) == 0 {
+		t.Fatal("found no write-ahead log:", err)
+	}
+	for _, path := range logs {
+		noError(t, system.DistrustCache(path))
+	}
+	v.restart(t)
 }
 
 // Only some kernels lose the writes to a page whose write has failed, so this test observes the eviction itself.

@@ -122,10 +122,14 @@ func (c *cluster) start(name string) *Host {
 	c.t.Helper()
 	h, err := NewHost(c.config(name))
 	noError(c.t, err)
+	c.add(name, h)
+	return h
+}
+
+func (c *cluster) add(name string, h *Host) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.hosts[name] = h
-	return h
 }
 
 func (c *cluster) config(name string) Config {
