@@ -28,6 +28,9 @@ export GOFLAGS := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
 export AWS_EC2_METADATA_DISABLED := true
 # A plain "go test ./..." leaves out the long suites. Here, each target chooses its packages.
 export WRIT_SUITES := 1
+# The compiler and the linter need less CPU time if they collect garbage less often. This is not exported, so that
+# the nodes of the slow tests collect it as in production.
+rare-gc := GOGC=400
 
 ldflags = -s -w -X writ/cmd/node/cli.commit=$(COMMIT)
 
@@ -49,7 +52,7 @@ all: build lint test ## Build, lint and test
 .PHONY: build
 build: ## Build the static binary dist/writ, also under its former name dist/node
 	@[ -e dist/writ ] || echo 'Building Writ. The first time this takes a few minutes.'
-	go build -ldflags '$(ldflags)' -o dist/ ./cmd/node ./examples/transfers
+	$(rare-gc) go build -ldflags '$(ldflags)' -o dist/ ./cmd/node ./examples/transfers
 	@ln -f dist/node dist/writ
 
 .PHONY: install
@@ -171,7 +174,7 @@ export GOLANGCI_LINT_CACHE := $(CURDIR)/bin/.lint-cache
 .PHONY: lint
 lint: tools-lint ## Lint the main module, and check the imports between layers
 	bin/golangci-lint config verify
-	bin/golangci-lint run --allow-parallel-runners
+	$(rare-gc) bin/golangci-lint run --allow-parallel-runners
 	go test -vet=off -count=1 ./test/style
 
 # Each side module has a stage of its own, because together they import more code than the node.
@@ -181,7 +184,7 @@ side-lints   := $(addprefix lint-,$(notdir $(side-modules)))
 .PHONY: lint-modules $(side-lints)
 lint-modules: $(side-lints) ## Lint the side modules; lint-peers, lint-ship and so on lint one of them
 $(side-lints): lint-%: tools-lint
-	cd $(filter %/$*,$(side-modules)) && '$(CURDIR)/bin/golangci-lint' run --allow-parallel-runners
+	cd $(filter %/$*,$(side-modules)) && $(rare-gc) '$(CURDIR)/bin/golangci-lint' run --allow-parallel-runners
 
 .PHONY: lint-sdk
 lint-sdk: ## Lint and type-check the clients for Python and TypeScript
@@ -195,7 +198,7 @@ lint-sdk: ## Lint and type-check the clients for Python and TypeScript
 # Tests mostly wait, so packages run concurrently, with the slowest ones first.
 gotestsum = WRIT_NODE='$(CURDIR)/dist/writ' bin/gotestsum --format pkgname-and-test-fails --format-hide-empty-pkg --format-icons text
 # $(call cached-link,name of a set of build flags)
-cached-link = -toolexec "'$(CURDIR)/scripts/cached-link' '$(shell go env GOCACHE)/writ-tests/$(1)'"
+cached-link = -toolexec "env $(rare-gc) '$(CURDIR)/scripts/cached-link' '$(shell go env GOCACHE)/writ-tests/$(1)'"
 # No result is cached, because Go cannot see the files and variables that a test's child processes read.
 test-flags = -vet=off -count=1 $(if $(CI),-shuffle=on) -p 4 -parallel 8 -timeout=15m
 test-packages = ./cmd/node/node ./cmd/node/cli $(packages)
@@ -205,7 +208,7 @@ core-packages := writ/actors writ/persistence writ/actors/sink writ/persistence/
 
 # A test that takes more than five seconds, or needs more than Go, skips itself if testing.Short().
 # The quick tests have small heaps, which Go would otherwise collect all the time.
-quick-test = GOGC=400 $(gotestsum) --hide-summary skipped --jsonfile dist/$@.json -- $(test-flags) $(call cached-link,plain) -short
+quick-test = $(rare-gc) $(gotestsum) --hide-summary skipped --jsonfile dist/$@.json -- $(test-flags) $(call cached-link,plain) -short
 
 .PHONY: test
 test: build tools-test ## The quick tests of actors, sagas and the store, and a real cluster whose nodes are killed in mid-relay
@@ -236,7 +239,7 @@ test-next: tools-test ## The stores with a format that is newer than this versio
 
 .PHONY: test-peers
 test-peers: ## The tests of the benchmark program
-	go test -C test/bench/peers -v -vet=off -count=1 ./... | $(results)
+	$(rare-gc) go test -C test/bench/peers -v -vet=off -count=1 ./... | $(results)
 
 .PHONY: test-full
 test-full: build tools-test tools-interop ## The quick and the slow tests in one run
@@ -424,7 +427,7 @@ sim: ## Simulated clusters under virtual time, SEEDS=100, or SEED= for one of th
 # These tests change Go's runtime, so they need one particular release of Go.
 pinned-go     = scripts/with-pinned-go go
 combined-test = overlay=$$($(pinned-go) run ./test/combined/overlay dist/overlay/$@); \
-  COMBINED_SEEDS=$(or $(COMBINED_SEEDS),fixed) $(pinned-go) test -overlay "$$overlay" -vet=off -count=1 -timeout=0 ./test/combined
+  COMBINED_SEEDS=$(or $(COMBINED_SEEDS),fixed) $(rare-gc) $(pinned-go) test -overlay "$$overlay" -vet=off -count=1 -timeout=0 ./test/combined
 
 .PHONY: combined
 combined: ## The generated test of the whole product: fixed seeds, or new ones for COMBINED_DURATION=1h
