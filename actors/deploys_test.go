@@ -1,6 +1,8 @@
 package actors_test
 
 import (
+	"runtime/debug"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -12,6 +14,7 @@ import (
 	"writ/actors"
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
+	"writ/internal/base/format"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -93,5 +96,68 @@ func TestRetryAfterItsKindIsRemoved(t *testing.T) {
 	}
 	if res, err := w.keyState("pending", false); res.GetState() != writv1.OutcomeResponse_IN_FLIGHT {
 		t.Errorf("the outcome of a pending reply is %v, %v", res, err)
+	}
+}
+
+// diaryKind returns a kind with a journal. Its handler of text appends an entry, and then calls then.
+func diaryKind(then func(what string)) *entity.Kind[*num] {
+	entries := entity.NewJournal[*num](entity.Name[*num]("diary"), "entries")
+	k := kind("diary", hooks{command: func(c *entity.Context, s *num, what string) error {
+		s.Value++
+		entries.Append(c, s)
+		then(what)
+		return nil
+	}})
+	entries.Keep(k)
+	return k
+}
+
+func TestKindWithAJournalIsRemovedWhileItsHandlerRuns(t *testing.T) {
+	t.Parallel()
+	var registry atomic.Pointer[entity.Registry]
+	removeKinds := func(what string) {
+		if what == "remove" {
+			entityext.Of(registry.Load()).Store(&entityext.Snapshot[*entity.Definition]{})
+		}
+	}
+	w := newWorld(t, worldConfig{kinds: []entity.Definer{diaryKind(removeKinds)}})
+	registry.Store(w.cfg.Registry)
+	kinds, a := entityext.Of(w.cfg.Registry).Load(), ref("diary", "a")
+	_, err := w.submit(submitted{ref: a, key: "1", command: &text{Value: "remove"}})
+	wantReason(t, err, entity.NotExecuted)
+
+	entityext.Of(w.cfg.Registry).Store(kinds)
+	w.must(a, "2", &text{})
+	w.wantState(a, 1, 1)
+}
+
+// The node's own code runs after a handler, and can panic too. That handler has returned all the same.
+func TestFailedActivationLeavesNoHungHandler(t *testing.T) {
+	t.Parallel()
+	var failing atomic.Bool
+	release := make(chan struct{})
+	defer close(release)
+	then := func(what string) {
+		if failing.Store(what == "fail"); what == "hang" {
+			<-release
+		}
+	}
+	w := newWorld(t, worldConfig{kinds: []entity.Definer{diaryKind(then)}, change: func(c *actors.Config) {
+		c.Patience = 500 * time.Millisecond
+		c.Format = func() uint32 {
+			if strings.Contains(string(debug.Stack()), "runHandler") && failing.Swap(false) {
+				panic("a bug in the node")
+			}
+			return format.Max
+		}
+	}})
+	failed, hung := ref("diary", "failed"), ref("diary", "hung")
+	_, err := w.submit(submitted{ref: failed, key: "1", command: &text{Value: "fail"}})
+	wantReason(t, err, entity.OutcomeUnknown)
+
+	w.later(submitted{ref: hung, key: "1", command: &text{Value: "hang"}})
+	w.metrics.until(t, func() bool { message, _ := w.rt.HungHandler(hung); return message != "" })
+	if message, _ := w.rt.HungHandler(failed); message != "" {
+		t.Errorf("the handler of %s still counts as running", message)
 	}
 }

@@ -85,24 +85,8 @@ func (a *activation) runHandler(d *decision, inv invocation) error {
 	if inv.step != nil {
 		a.stepName = inv.step.Step
 	}
-	leave := a.node.listInFlight(inv.inFlightID, state)
-	running := a.node.running.Begin(a.shard, a.ref, a.handlerName)
-	reply, err := a.call(inv.handler, ctx, state, inv.message)
-	a.workerName = entityext.Of(ctx).Worker
-	a.workerResult = entityext.Of(ctx).Result
+	reply, indexed, err := a.runUserCode(ctx, state, inv)
 	d.now = ctx.Time() // a worker may have run the handler earlier; this is then the time of that run
-	// Run the index functions before the message is removed from the list of running handlers. They are user
-	// code too, and if they crash the process, that list shows which message was responsible.
-	var indexed []byte
-	if err == nil && !ctx.Deleted() {
-		indexed = a.indexed(state)
-	}
-	if err == nil {
-		indexed = a.journals.update(ctx, indexed)
-	}
-	a.memory.turn.HandlerReturned()
-	a.node.running.End(running)
-	leave()
 
 	switch failure := ctx.Failure(); {
 	case entity.ReasonOf(failure) != "":
@@ -118,6 +102,27 @@ func (a *activation) runHandler(d *decision, inv invocation) error {
 	d.setState(state)
 	d.indexed = indexed
 	return a.takeResult(d, ctx, reply)
+}
+
+// runUserCode runs a handler, and then the index functions and the routes of read models. Meanwhile the message is on
+// the list of running handlers, which shows what hangs, and what was responsible if the process crashes.
+func (a *activation) runUserCode(ctx *entity.Context, state proto.Message, inv invocation) (reply proto.Message, indexed []byte, err error) {
+	leave := a.node.listInFlight(inv.inFlightID, state)
+	defer leave()
+	running := a.node.running.Begin(a.shard, a.ref, a.handlerName)
+	defer a.node.running.End(running)
+	defer a.memory.turn.HandlerReturned()
+
+	reply, err = a.call(inv.handler, ctx, state, inv.message)
+	a.workerName = entityext.Of(ctx).Worker
+	a.workerResult = entityext.Of(ctx).Result
+	if err != nil {
+		return reply, nil, err
+	}
+	if !ctx.Deleted() {
+		indexed = a.indexed(state)
+	}
+	return reply, a.journals.update(ctx, indexed), nil
 }
 
 // checkCrashes refuses a message whose handler has crashed the process. A client's call is refused once it has done so

@@ -36,19 +36,25 @@ func usesJournals(def *entity.Definition) bool {
 	return len(def.Journals())+len(def.Projections()) > 0
 }
 
-func (j *journals) turn(ctx *entity.Context) *journal.Turn {
+// turn prepares the work on journals for one handler. It fails if a deploy has removed the kind or its journals
+// since the call was admitted.
+func (j *journals) turn(ctx *entity.Context) (*journal.Turn, error) {
 	a := j.a
 	cfg := a.cfg
+	plan := cfg.Journals.Plan(a.ref.Kind)
+	if plan == nil {
+		return nil, errRedefined(a.def)
+	}
 	entityext.Of(ctx).Registry = entityext.Of(cfg.Registry)
 	return &journal.Turn{
-		Keeper: cfg.Journals, Plan: cfg.Journals.Plan(a.ref.Kind), Context: ctx, Version: a.current.version + 1, Sequence: a.sequence,
+		Keeper: cfg.Journals, Plan: plan, Context: ctx, Version: a.current.version + 1, Sequence: a.sequence,
 		LogTime: a.leadership.LogTime(), StoresLogTime: cfg.Format() >= format.JournalLogTimes,
 		Limits: journal.Limits{
 			Events: cfg.Limits.Rows, Entries: cfg.Limits.Entries, Bytes: min(feedBytes, cfg.Limits.JournalEntry()),
 			Name: cfg.Limits.Name, State: cfg.Limits.State, Record: cfg.Limits.Record,
 		},
 		Delivered: j.delivered, Congested: a.usage.Pending.Load() > int64(cfg.Limits.Outbox/2),
-	}
+	}, nil
 }
 
 // update runs after a handler. It adds to ctx the table writes and the events that bring the entity's
@@ -60,16 +66,25 @@ func (j *journals) update(ctx *entity.Context, indexed []byte) []byte {
 	}
 	err := j.check(ctx.Journaled())
 	if err == nil && j.a.cfg.Format() >= format.Journals {
-		j.countRetention(ctx.Journaled())
-		var work bool
-		if indexed, work, err = j.turn(ctx).Finish(indexed); work {
-			j.maintainAfter = j.a.current.version + 1
-		}
+		indexed, err = j.finish(ctx, indexed)
 	}
 	if err != nil {
 		ctx.Abort(err)
 	}
 	return indexed
+}
+
+func (j *journals) finish(ctx *entity.Context, indexed []byte) ([]byte, error) {
+	turn, err := j.turn(ctx)
+	if err != nil {
+		return nil, err
+	}
+	j.countRetention(ctx.Journaled())
+	indexed, work, err := turn.Finish(indexed)
+	if work {
+		j.maintainAfter = j.a.current.version + 1
+	}
+	return indexed, err
 }
 
 // countRetention tells the scheduler that a journal will need trimming. It does so once per activation, because one
@@ -132,7 +147,10 @@ func (j *journals) feedHandler(event string) *entity.Handler {
 		return nil
 	}
 	return entity.NewHandler(func(ctx *entity.Context, state proto.Message, feed *journalv1.Feed) error {
-		err := j.turn(ctx).Take(state, feed)
+		turn, err := j.turn(ctx)
+		if err == nil {
+			err = turn.Take(state, feed)
+		}
 		// Report NotExecuted and TooLarge through Abort, which preserves an error's reason. NotExecuted in
 		// particular is a failure of this node, and must not count as a failed attempt to deliver the event.
 		if reason := entity.ReasonOf(err); reason == entity.NotExecuted || reason == entity.TooLarge {
@@ -178,7 +196,10 @@ func (j *journals) maintain(c *admission.Call, work *journalv1.Maintenance) {
 	}
 	var stuck error
 	handler := entity.NewHandler(func(ctx *entity.Context, state proto.Message, work *journalv1.Maintenance) error {
-		stuck = j.turn(ctx).Maintain(state, work)
+		var turn *journal.Turn
+		if turn, stuck = j.turn(ctx); stuck == nil {
+			stuck = turn.Maintain(state, work)
+		}
 		if _, isStuck := errors.AsType[*journal.StuckError](stuck); stuck != nil && !isStuck {
 			ctx.Abort(entity.Errorf(entity.NotExecuted, "aborted")) // drops the changes without a log line
 		}
