@@ -3,6 +3,7 @@
 package mutants
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -162,6 +163,10 @@ func TestCombinedTestCatchesMutants(t *testing.T) {
 		t.Skip("SKIP: runs with WRIT_LONG=1 only")
 	}
 	all, overlay := selected(t)
+	first, err := strconv.Atoi(cmp.Or(os.Getenv("MUTANTS_FIRST_SEED"), "1"))
+	if err != nil || first < 1 {
+		t.Fatal("MUTANTS_FIRST_SEED: give a positive number")
+	}
 	extend := exec.CommandContext(t.Context(), "go", "run", "./test/combined/overlay", t.TempDir(), overlay)
 	extend.Dir, extend.Stderr = "../..", os.Stderr
 	extended, err := extend.Output()
@@ -178,7 +183,7 @@ func TestCombinedTestCatchesMutants(t *testing.T) {
 	for _, m := range slices.DeleteFunc(all, func(m Mutant) bool { return m.CombinedSeeds == 0 }) {
 		t.Run(m.Name, func(t *testing.T) {
 			t.Parallel()
-			for seed := 1; seed <= m.CombinedSeeds; seed++ {
+			for seed := first; seed <= m.CombinedSeeds; seed++ {
 				found, err := combined(m.Name, seed)
 				if err == nil {
 					continue
@@ -194,7 +199,7 @@ func TestCombinedTestCatchesMutants(t *testing.T) {
 				t.Logf("seed %d: %.400s", seed, strings.TrimSpace(violation))
 				return
 			}
-			t.Errorf("none of %d seeds names a violation with the mutant", m.CombinedSeeds)
+			t.Errorf("none of the seeds %d to %d names a violation with the mutant", first, m.CombinedSeeds)
 		})
 	}
 }
