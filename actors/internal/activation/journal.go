@@ -196,10 +196,11 @@ func (j *journals) maintain(c *admission.Call, work *journalv1.Maintenance) {
 	}
 	var stuck error
 	handler := entity.NewHandler(func(ctx *entity.Context, state proto.Message, work *journalv1.Maintenance) error {
-		var turn *journal.Turn
-		if turn, stuck = j.turn(ctx); stuck == nil {
-			stuck = turn.Maintain(state, work)
+		turn, err := j.turn(ctx)
+		if err == nil {
+			err = turn.Maintain(state, work)
 		}
+		stuck = err
 		if _, isStuck := errors.AsType[*journal.StuckError](stuck); stuck != nil && !isStuck {
 			ctx.Abort(entity.Errorf(entity.NotExecuted, "aborted")) // drops the changes without a log line
 		}
