@@ -235,6 +235,16 @@ func TestCommandDuringThePause(t *testing.T) {
 	}
 }
 
+// An event has its command's acceptance time, which a client's fast clock can put hours after the call.
+func TestWaitingEventIsAsOldAsTheBackup(t *testing.T) {
+	t.Parallel()
+	s, _ := restoredSet(t, `"http": {"url": "http://a.invalid", "key_window": "1h"}`, time.Now().Add(-2*time.Hour))
+	rows := rowsOf(1, time.Now().Add(-time.Minute))
+	if step := s.begin(nil, rows); !strings.Contains(step.Refusal.GetReason(), "forgets its key") {
+		t.Errorf("%+v", step)
+	}
+}
+
 // The lost majority may have given the row's sequence to another event.
 func TestSalvagedRowsParkWithEveryConnector(t *testing.T) {
 	t.Parallel()
