@@ -68,8 +68,8 @@ func (s *Set) Redefined(state *nodev1.MetaState, name, old, next string) {
 // The result is normally the time of whatever caused the event. It is never before the backup, because a call
 // from before the backup would be in the sink's restored ledger. If the cause is a command that arrived after
 // the restore, the result is the time of the backup, because the command may be a retry of one that the old
-// cluster received at any time. The same holds for an event that waited in the backup, whose own time can be
-// later only if a clock was fast.
+// cluster received at any time. The same holds for an event that waited in the backup, because a fast
+// clock may have put its own time after the call.
 func earliestCall(row *recordv1.Row, r *nodev1.Restore) int64 {
 	mayBeRetry := row.GetCausedAt() == 0 && row.GetAcceptedAt() > r.GetRestoredAt()
 	inBackup := row.GetEpoch() < r.GetEpoch() && r.GetCutAt() != 0 // a forced recovery has no cut
