@@ -1,10 +1,15 @@
 package cli
 
 import (
+	"context"
 	"fmt"
+	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
@@ -13,6 +18,7 @@ import (
 	"writ/actors/entity"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
+	"writ/internal/base/platform/socket"
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -273,4 +279,36 @@ func startUntilCleanup(t *testing.T, cfg node.Config) *node.Node {
 	n := testnode.Start(t, cfg)
 	t.Cleanup(func() { _ = n.Kill() }) // it may have been stopped already
 	return n
+}
+
+// blockingNetwork refuses the connections to one address.
+type blockingNetwork struct {
+	*virtual.Network
+	blocked atomic.Value
+}
+
+func (n *blockingNetwork) Dial(ctx context.Context, origin, address string) (net.Conn, error) {
+	if n.blocked.Load() == address {
+		return nil, syscall.ECONNREFUSED
+	}
+	return n.Network.Dial(ctx, origin, address)
+}
+
+// A node that Raft does not reach still knows the shards, but not a kind that has been deployed since.
+func TestRepairPastANodeThatMissedADeploy(t *testing.T) {
+	virtual.Test(t, testRepairPastANodeThatMissedADeploy)
+}
+
+func testRepairPastANodeThatMissedADeploy(t *testing.T) {
+	network := &blockingNetwork{Network: virtual.NewNetwork()}
+	socket.Replace(network)
+	c := operate(t, 3, tillKinds)
+	behind := c.Addresses("n3")
+	network.blocked.Store(behind.Raft)
+	network.ResetPort(int(netip.MustParseAddrPort(behind.Raft).Port()))
+	c.writ("deploy", "--file", manifestFile(t, bankManifest("savings", "int64 cents = 1;")), "--min-workers", "0")
+
+	repair := []string{"entities", "repair", "--kind", "savings", "--id", "a", "--state", `{"cents": "5"}`, "--addr", behind.GRPC + "," + c.Addresses("n1").GRPC}
+	call(t, repair...).says(t, 0, `+ state {"cents":"5"}`)
+	call(t, append(repair, "--if-version", "0")...).says(t, 0, "repaired: the entity is at version 1")
 }
