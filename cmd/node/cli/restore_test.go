@@ -337,3 +337,43 @@ func testWaitingEventFromAClockAhead(t *testing.T) {
 		t.Errorf("booked: %v; parked: %v", books.booked, parked)
 	}
 }
+
+// A call is repeated within its window, which counts from the oldest backup that the restore has used.
+func TestOlderBackupAgesAWaitingCall(t *testing.T) { virtual.Test(t, testOlderBackupAgesAWaitingCall) }
+
+func testOlderBackupAgesAWaitingCall(t *testing.T) {
+	books, secrets := (&processor{keys: map[string]bool{}, booked: map[string]int{}}).fork(t, 1)
+	old, archive := operate(t, 1, payerKinds, secrets), t.TempDir()
+	old.define("sinks", `{"card": {"http": {"url": "secret:processor", "key_window": "10m"}}}`)
+	old.writ("sinks", "pause", "card")
+	old.backUp(archive, "--full")
+	time.Sleep(11 * time.Minute) // virtual time
+	_, err := old.Client().Submit(t.Context(), "payer", "x", "k", &testingv1.Act{What: "pay", Text: "card", ToKind: "card"}, client.SubmitOptions{})
+	noError(t, err)
+	latest := old.backUp(archive, "--full")
+	old.writ("sinks", "resume", "card")
+	old.awaitRest()
+	old.Kill("n1")
+
+	restored := func(flags ...string) (repeated, parked int) {
+		books, secrets := books.fork(t, 2)
+		dir, _ := restoreBackup(t, archive, flags...)
+		r := operate(t, 1, payerKinds, secrets, on(dir))
+		r.writ("cluster", "resume")
+		r.writ("sinks", "resume", "card")
+		parked = r.awaitRest()["card"]
+		books.mu.Lock()
+		defer books.mu.Unlock()
+		return books.replays, parked
+	}
+	if repeated, parked := restored(); repeated != 1 || parked != 0 {
+		t.Errorf("from the intact backup, %d calls are repeated and %d parked", repeated, parked)
+	}
+
+	payers := sharding.Locate(4, entity.Ref{Tenant: "default", Kind: "payer", ID: "x"})
+	files, _ := filepath.Glob(filepath.Join(archive, latest, fmt.Sprintf("shard-%04d-*", (payers+1)%4)))
+	noError(t, os.Remove(files[0]))
+	if repeated, parked := restored("--force", "--yes"); repeated != 0 || parked != 1 {
+		t.Errorf("with a shard from the older backup, %d calls are repeated and %d parked", repeated, parked)
+	}
+}
