@@ -1,7 +1,8 @@
 package actors_test
 
 import (
-	"runtime/debug"
+	"io"
+	"log/slog"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -14,7 +15,6 @@ import (
 	"writ/actors"
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
-	"writ/internal/base/format"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -134,25 +134,27 @@ func TestKindWithAJournalIsRemovedWhileItsHandlerRuns(t *testing.T) {
 // The node's own code runs after a handler, and can panic too. That handler has returned all the same.
 func TestFailedActivationLeavesNoHungHandler(t *testing.T) {
 	t.Parallel()
-	var failing atomic.Bool
 	release := make(chan struct{})
 	defer close(release)
-	then := func(what string) {
-		if failing.Store(what == "fail"); what == "hang" {
+	k := diaryKind(func(what string) {
+		if what == "hang" {
 			<-release
 		}
-	}
-	w := newWorld(t, worldConfig{kinds: []entity.Definer{diaryKind(then)}, change: func(c *actors.Config) {
-		c.Patience = 500 * time.Millisecond
-		c.Format = func() uint32 {
-			if strings.Contains(string(debug.Stack()), "runHandler") && failing.Swap(false) {
-				panic("a bug in the node")
-			}
-			return format.Max
+	})
+	// The node panics when it logs the failure of this index.
+	entity.Index(k, "broken", func(*num) string { return "\xff" })
+	panicAtIndex := func(_ []string, a slog.Attr) slog.Attr {
+		if a.Key == slog.MessageKey && strings.Contains(a.Value.String(), "index") {
+			panic("a bug in the node")
 		}
+		return a
+	}
+	w := newWorld(t, worldConfig{kinds: []entity.Definer{k}, change: func(c *actors.Config) {
+		c.Patience = 500 * time.Millisecond
+		c.Logger = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{ReplaceAttr: panicAtIndex}))
 	}})
 	failed, hung := ref("diary", "failed"), ref("diary", "hung")
-	_, err := w.submit(submitted{ref: failed, key: "1", command: &text{Value: "fail"}})
+	_, err := w.submit(submitted{ref: failed, key: "1", command: &text{}})
 	wantReason(t, err, entity.OutcomeUnknown)
 
 	w.later(submitted{ref: hung, key: "1", command: &text{Value: "hang"}})
