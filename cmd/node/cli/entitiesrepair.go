@@ -14,6 +14,7 @@ import (
 	"writ/internal/base/util/protoref"
 	"writ/internal/base/util/userjson"
 	"writ/internal/services/backup"
+	"writ/internal/tools/adminclient"
 	"writ/internal/tools/export"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -79,12 +80,18 @@ func (c *entitiesRepairCommand) change(ctx context.Context, std streams, admin n
 		req.Entity.Tenant = id.GetTenant()
 	}
 	if c.From != "" {
-		err = c.readBackup(ctx, std, req)
+		if err := c.readBackup(ctx, std, req); err != nil {
+			return nil, err
+		}
 	} else if !c.Delete {
-		req.State, err = c.parseState(ctx, std)
-	}
-	if err != nil {
-		return nil, err
+		kinds, schemas, err := currentKinds(ctx, std.err, cluster)
+		if err != nil {
+			return nil, err
+		}
+		types = schemas.Of(c.Kind)
+		if req.State, err = c.parseState(kinds[c.Kind], types); err != nil {
+			return nil, err
+		}
 	}
 	if c.Table != nil {
 		req.Entry = &nodev1.TableEntry{Table: *c.Table, Key: []byte(*c.Entry), Value: req.GetState()}
@@ -116,22 +123,18 @@ func (c *entitiesRepairCommand) change(ctx context.Context, std streams, admin n
 }
 
 // parseState encodes the given state or table entry as the message that the deployed kind stores.
-func (c *entitiesRepairCommand) parseState(ctx context.Context, std streams) (*recordv1.Payload, error) {
-	kinds, schemas, err := currentKinds(ctx, std.err, c.cluster)
-	if err != nil {
-		return nil, err
-	}
-	name := kinds[c.Kind].GetState()
+func (c *entitiesRepairCommand) parseState(kind *nodev1.KindSchema, types *adminclient.Types) (*recordv1.Payload, error) {
+	name := kind.GetState()
 	if name == "" {
 		return nil, usage("the cluster has no kind %q", c.Kind)
 	}
 	if c.Table != nil {
-		name = kinds[c.Kind].GetOptions().GetTables()[*c.Table]
+		name = kind.GetOptions().GetTables()[*c.Table]
 		if name == "" {
 			return nil, usage("kind %s declares no table %q", c.Kind, *c.Table)
 		}
 	}
-	resolver := schemas.Of(c.Kind).Stored()
+	resolver := types.Stored()
 	deployed, err := resolver.FindMessageByName(protoreflect.FullName(name))
 	if err != nil {
 		return nil, err

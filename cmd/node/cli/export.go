@@ -126,14 +126,15 @@ func (c *exportCommand) fromCluster(ctx context.Context, std streams, cluster *a
 // only warns, because shards can serve while the meta group has no leader.
 func currentKinds(ctx context.Context, warnings io.Writer, cluster *adminclient.Cluster) (map[string]*nodev1.KindSchema, *adminclient.Schemas, error) {
 	req := &nodev1.StatusRequest{Schemas: true}
-	status, err := adminclient.Ask(ctx, cluster, nodev1.NewAdminServiceClient, nodev1.AdminServiceClient.Status, req)
+	answering := cluster.Conn(adminclient.AnswersStatus)
+	status, err := nodev1.NewAdminServiceClient(answering).Status(ctx, req)
 	if err != nil {
 		return nil, nil, err
 	}
-	conn := cluster.Conn(adminclient.KnowsDeploys)
+	conn := answering.WithProbe(adminclient.KnowsDeploys)
 	if err := conn.Connect(ctx); err != nil {
 		fmt.Fprintf(warnings, "WARNING: kinds may be missing, because no node has confirmed that it knows all deployed apps: %s\n", oneLine(err.Error()))
-		return status.GetSchemas(), cluster.Schemas(ctx), nil
+		return status.GetSchemas(), answering.Schemas(ctx), nil
 	}
 	status, err = nodev1.NewAdminServiceClient(conn).Status(ctx, req)
 	return status.GetSchemas(), conn.Schemas(ctx), err

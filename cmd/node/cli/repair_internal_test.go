@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
@@ -311,4 +312,35 @@ func testRepairPastANodeThatMissedADeploy(t *testing.T) {
 	repair := []string{"entities", "repair", "--kind", "savings", "--id", "a", "--state", `{"cents": "5"}`, "--addr", behind.GRPC + "," + c.Addresses("n1").GRPC}
 	call(t, repair...).says(t, 0, `+ state {"cents":"5"}`)
 	call(t, append(repair, "--if-version", "0")...).says(t, 0, "repaired: the entity is at version 1")
+}
+
+// A deletion needs no types, so it shows what a node that is down costs anyway.
+func TestAskingForKindsAddsNoWaitForANodeThatIsDown(t *testing.T) {
+	virtual.Test(t, testAskingForKindsAddsNoWaitForANodeThatIsDown)
+}
+
+func testAskingForKindsAddsNoWaitForANodeThatIsDown(t *testing.T) {
+	network := virtual.NewNetwork()
+	socket.Replace(network)
+	const killed, frozen = "127.0.0.1:2", "127.0.0.1:3"
+	silent, err := network.Listen(frozen)
+	noError(t, err)
+	t.Cleanup(func() { noError(t, silent.Close()) })
+	c := operate(t, 1, tillKinds)
+	c.writ("deploy", "--file", manifestFile(t, bankManifest("savings", "int64 cents = 1;")), "--min-workers", "0")
+	c.writ("entities", "repair", "--kind", "savings", "--id", "a", "--state", `{"cents":"1"}`, "--if-version", "0")
+
+	for _, down := range []string{killed, frozen} {
+		duration := func(line string) time.Duration {
+			began := time.Now()
+			call(t, append(strings.Fields(line), "--addr", down+","+c.Addresses("n1").GRPC)...).says(t, 0)
+			return time.Since(began).Round(time.Second)
+		}
+		control := duration("entities repair --kind savings --id a --delete")
+		for _, line := range []string{`entities repair --kind savings --id a --state {"cents":"5"}`, "export --kind savings"} {
+			if took := duration(line); took > control {
+				t.Errorf("past %s, %q takes %v, and a deletion %v", down, line, took, control)
+			}
+		}
+	}
 }

@@ -237,6 +237,12 @@ func (c *Cluster) Statuses(ctx context.Context) (all []*nodev1.StatusResponse) {
 	return all
 }
 
+// AnswersStatus is a [Probe] that accepts any node that answers, even one that is starting.
+func AnswersStatus(ctx context.Context, conn grpc.ClientConnInterface) error {
+	_, err := nodev1.NewAdminServiceClient(conn).Status(ctx, &nodev1.StatusRequest{})
+	return err
+}
+
 // HasShards is a [Probe] that accepts a node only if the node knows the cluster's shards.
 func HasShards(ctx context.Context, conn grpc.ClientConnInterface) error {
 	s, err := nodev1.NewAdminServiceClient(conn).Status(ctx, &nodev1.StatusRequest{})
@@ -248,6 +254,9 @@ func HasShards(ctx context.Context, conn grpc.ClientConnInterface) error {
 
 // KnowsDeploys is a Probe for a node that has every finished deploy. One that is starting knows only its compiled kinds.
 func KnowsDeploys(ctx context.Context, conn grpc.ClientConnInterface) error {
+	if err := AnswersStatus(ctx, conn); err != nil { // the next call would be retried at a node that is down
+		return err
+	}
 	_, err := nodev1.NewAdminServiceClient(conn).GetSchemaHistory(ctx, &nodev1.GetSchemaHistoryRequest{Current: true})
 	return err
 }

@@ -57,6 +57,18 @@ func (c *Conn) Connect(ctx context.Context) error {
 	return err
 }
 
+// WithProbe returns another connection, to a node for which probe succeeds. It tries this connection's node first,
+// so that it does not wait again for the nodes that were passed over.
+func (c *Conn) WithProbe(probe Probe) *Conn {
+	other := c.cluster.Conn(probe)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.node != nil {
+		other.first = c.node.index
+	}
+	return other
+}
+
 // Invoke implements grpc.ClientConnInterface. A read, or a call of the admin service, is repeated on another
 // node if the connection fails, or if the node cannot reach a leader; see [Retries] for why that is safe.
 // If a call that changes the cluster fails but may have taken effect, the error wraps [ErrUnknown].
