@@ -151,7 +151,7 @@ func TestFailedActivationLeavesNoHungHandler(t *testing.T) {
 	}
 	w := newWorld(t, worldConfig{kinds: []entity.Definer{k}, change: func(c *actors.Config) {
 		c.Patience = 500 * time.Millisecond
-		c.Logger = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{ReplaceAttr: panicAtIndex}))
+		c.Logger = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{ReplaceAttr: panicAtIndex})) //nolint:sloglint // DiscardHandler would not call ReplaceAttr
 	}})
 	failed, hung := ref("diary", "failed"), ref("diary", "hung")
 	_, err := w.submit(submitted{ref: failed, key: "1", command: &text{}})

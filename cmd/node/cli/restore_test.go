@@ -347,7 +347,7 @@ func testOlderBackupAgesAWaitingCall(t *testing.T) {
 	old.define("sinks", `{"card": {"http": {"url": "secret:processor", "key_window": "10m"}}}`)
 	old.writ("sinks", "pause", "card")
 	old.backUp(archive, "--full")
-	time.Sleep(11 * time.Minute) // virtual time
+	<-time.After(11 * time.Minute) // virtual time
 	_, err := old.Client().Submit(t.Context(), "payer", "x", "k", &testingv1.Act{What: "pay", Text: "card", ToKind: "card"}, client.SubmitOptions{})
 	noError(t, err)
 	latest := old.backUp(archive, "--full")
