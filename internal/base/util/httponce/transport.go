@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"regexp"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -19,8 +18,11 @@ import (
 const maxTries = 8
 
 // unprocessed matches the errors of a stream beyond the last one of a GOAWAY, and of a refused one. net/http has them only
-// as text, in which it quotes what the server has said. It would also repeat a request after a PROTOCOL_ERROR, which proves nothing.
+// as text, in which it quotes what the server has said.
 var unprocessed = regexp.MustCompile(`^[^"]*(Transport received (Server's graceful shutdown GOAWAY|GOAWAY from server)|stream ID \d+; REFUSED_STREAM)`)
+
+// errUnprocessed ends a try that HTTP/2 was about to repeat.
+var errUnprocessed = errors.New("the server has refused the request without processing it")
 
 // Transport repeats a request only if the server has certainly not processed it. To learn why a try has failed, it makes
 // the request look to net/http like one that cannot be repeated. It also keeps requests off connections that are lost, and
@@ -92,16 +94,26 @@ func notify(f func()) {
 
 // try sends a request at most once.
 func (t Transport) try(request *http.Request, body io.ReadCloser, way *route) result {
-	var once *http.Request
-	var connected, answered atomic.Bool
+	var connected, answered, usesHTTP2 atomic.Bool
 	var written atomic.Int32
 	repeatable := !hasBody(request) || request.GetBody != nil
 	ctx, guard := withGuard(request.Context())
 	ctx, watch := way.watch(ctx)
+	_, plain := way.base.(*http.Transport)
+	// HTTP/2 cannot be kept from starting to repeat a request without a body, but does so only if it was not processed.
+	stopRepetition := func() {
+		if plain && usesHTTP2.Load() && written.Load() > 0 {
+			guard.cancel(errUnprocessed)
+		}
+	}
 	// One trace serves all observers, because httptrace combines several by reflection.
 	trace := &httptrace.ClientTrace{
-		GetConn: func(string) { notify(t.Seeking) },
+		GetConn: func(string) {
+			stopRepetition()
+			notify(t.Seeking)
+		},
 		GotConn: func(info httptrace.GotConnInfo) {
+			stopRepetition()
 			connected.Store(true)
 			watch.gotConn(info)
 			guard.gotConn(info)
@@ -116,9 +128,8 @@ func (t Transport) try(request *http.Request, body io.ReadCloser, way *route) re
 			guard.wrote()
 		},
 		WroteHeaderField: func(name string, _ []string) {
-			// HTTP/2 silently repeats a request without a body. By now it has decided to send none.
-			if name == ":method" && !hasBody(once) {
-				once.Body = io.NopCloser(strings.NewReader(""))
+			if name == ":method" {
+				usesHTTP2.Store(true)
 			}
 		},
 	}
@@ -126,13 +137,12 @@ func (t Transport) try(request *http.Request, body io.ReadCloser, way *route) re
 		trace.DNSDone, trace.ConnectDone = watch.resolved, watch.connected
 	}
 	ctx = httptrace.WithClientTrace(ctx, trace)
-	once = request.WithContext(ctx)
+	once := request.WithContext(ctx)
 	once.Body, once.Close = body, once.Close || way.retire
 	kept := &keptBody{ReadCloser: body, watch: watch}
 	if !repeatable {
 		once.Body = kept
 	}
-	_, plain := way.base.(*http.Transport)
 	if plain {
 		once.GetBody = nil
 	}
@@ -147,6 +157,8 @@ func (t Transport) try(request *http.Request, body io.ReadCloser, way *route) re
 	case err == nil: // http.Client reports it
 	case errors.Is(context.Cause(ctx), ErrLost):
 		r.err = ErrLost
+	case errors.Is(context.Cause(ctx), errUnprocessed):
+		r.err, r.safe = errUnprocessed, written.Load() == 1 && !answered.Load()
 	case watch.diverted() && (written.Load() == 0 || errors.Is(context.Cause(ctx), errSlowAddress)):
 		r.err, r.safe, r.diverted, r.deadEnd, r.bodyKept = context.Cause(ctx), true, true, !again, !kept.read.Load()
 	case ctx.Err() == nil && connected.Load() && !answered.Load():
