@@ -47,6 +47,8 @@ func TestParseCredentials(t *testing.T) {
 		"quoted limit":       {`{"secret-a": {"tenant": "a", "limits": {"in_flight": "5"}}}`, `"in_flight" in "limits" must be`},
 		"quoted admin":       {`{"secret-a": {"tenant": "a", "admin": "true"}}`, `"admin" must be true or false`},
 		"may is no list":     {`{"secret-a": {"tenant": "a", "may": "read"}}`, `"may" must be a list`},
+		"may has a number":   {`{"secret-a": {"tenant": "a", "may": ["read", 1]}}`, `"may" must be a list`},
+		"capitalized admin":  {`{"secret-a": {"tenant": "a", "Admin": "true"}}`, `"admin" must be true or false`},
 		"tenant is a number": {`{"secret-a": {"tenant": 7}}`, `"tenant" must be a string`},
 		"number":             {`{"secret-a": 7}`, "must be a tenant"},
 		"unknown field":      {`{"secret-a": {"tenant": "a", "root": true}}`, "must be a tenant"},

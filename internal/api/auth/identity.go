@@ -261,7 +261,7 @@ func parseIdentity(value []byte) (Identity, *TenantLimits, error) {
 // unknown field names, because either could be a secret token that was written in the wrong place.
 func entryError(err error) error {
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Field != "" {
-		field := wrong.Field[strings.LastIndexByte(wrong.Field, '.')+1:]
+		field, _, _ := strings.Cut(strings.ToLower(wrong.Field), ".") // the path has the file's spelling, and its keys and indexes
 		want := map[string]string{
 			"name": "a string", "tenant": "a string", "expires": "a string", "admin": "true or false", "limits": "an object",
 		}[field]

@@ -144,6 +144,7 @@ func TestFaultyLines(t *testing.T) {
 		"no comma":                     {with(`,"key"`, ` "key"`), 1, "a comma or a colon is missing"},
 		"no break space":               {with(`,"key"`, ",\u00a0\"key\""), 1, "invisible character U+00A0"},
 		"backslash":                    {with(`"id":"a"`, `"id":"a\b\c"`), 1, "a backslash in a text is written twice"},
+		"tab in a text":                {with("EUR", "E\tUR"), 1, "a line break or a tab in a text"},
 		"brace missing":                {good + "\n" + strings.TrimSuffix(good, "}") + "\n" + good, 2, "ends too early"},
 		"quotation mark missing":       {good + "\n" + with(`"EUR"`, `"EUR`) + "\n" + good, 2, "a quotation mark is missing"},
 		"half a line":                  {good + "\n" + good[:40], 2, "a quotation mark is missing"},

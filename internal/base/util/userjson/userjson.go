@@ -87,7 +87,8 @@ func Explain(text []byte, err error) (what string, at int) {
 	case !ok:
 		return "it is nested too deeply", -1
 	}
-	at = max(0, int(syntax.Offset)-1) // the offending byte
+	_, size := utf8.DecodeLastRune(text[:min(int(syntax.Offset), len(text))])
+	at = int(syntax.Offset) - size // where the offending character begins
 	before, rest := bytes.TrimRight(text[:at], " \t\r\n"), text[at:]
 	if len(rest) == 0 || strings.Contains(syntax.Error(), "unexpected end") {
 		return short, -1
@@ -100,6 +101,8 @@ func Explain(text []byte, err error) (what string, at int) {
 	digit := last >= '0' && last <= '9'
 	what = "this does not belong there"
 	switch {
+	case strings.Contains(syntax.Error(), "escape"):
+		what = `a backslash in a text is written twice, \\`
 	case bytes.HasPrefix(rest, []byte("```")):
 		what = "remove the lines with ``` around the JSON"
 	case r == '#' || bytes.HasPrefix(rest, []byte("//")) || bytes.HasPrefix(rest, []byte("/*")):
@@ -112,10 +115,8 @@ func Explain(text []byte, err error) (what string, at int) {
 		what = `write straight quotation marks, ", not ` + string(r)
 	case r == '\'' || r == '`':
 		what = `write double quotation marks, ", not ` + string(r)
-	case r < ' ' && strings.Contains(syntax.Error(), "string literal"):
+	case r < ' ' && strings.HasSuffix(syntax.Error(), "in string"):
 		what = `a quotation mark is missing, or there is a line break or a tab in a text: write \n or \t`
-	case strings.Contains(syntax.Error(), "escape"):
-		what = `a backslash in a text is written twice, \\`
 	case !unicode.IsPrint(r):
 		what = fmt.Sprintf("remove the invisible character %U", r)
 	case last == ',' && strings.ContainsRune("}],", r):
