@@ -205,7 +205,7 @@ linters:
     exhaustive:
       default-signifies-exhaustive: false
       # Enumerations of others are handled by a default.
-      ignore-enum-types: '^google\.golang\.org/'
+      ignore-types: ['^google\.golang\.org/']
     forbidigo:
       analyze-types: true
       forbid:
@@ -244,10 +244,6 @@ linters:
       - {path: '^(actors/entity|internal/base/entityext)/', linters: [unused], text: '(asUndo|field value|\.part) is unused'}
       # Tests join only short strings.
       - {path: '_test\.go', linters: [modernize], text: 'stringsbuilder'}
-      # Later releases of the linter accept these.
-      - {path: '^(internal/base/metachange/diff|persistence/internal/codec/keys)\.go', linters: [modernize], text: 'slicesbackward'}
-      - {path: '^persistence/internal/lsm/version\.go', linters: [nolintlint], text: 'exhaustive'}
-      - {path: '^test/helpers/virtual/network\.go', linters: [unparam], text: 'always nil'}
       # This test checks how a worker reports a recipe's error to its node.
       - {path: '^examples/vendors/vendors_test\.go', linters: [depguard], text: 'workerproto|sinkfunc'}
       # Examples print: their output is what is compared.
@@ -260,6 +256,9 @@ linters:
       - {path: '^(cmd|examples)/', linters: [forbidigo], text: 'slog'}
       # These names of actors/entity are deprecated for applications only.
       - {linters: [staticcheck], text: "SA1019: .*Only Writ's runtime uses this"}
+      # The formats of shard files and of backups' keys prescribe these.
+      - {path: '^persistence/internal/', linters: [staticcheck], text: 'SA1019: .*s2\.Encode'}
+      - {path: '^internal/services/backup/', linters: [staticcheck], text: 'SA1019: .*X25519'}
       # If the terminal is closed, there is nowhere to report the error.
       - {path: '^(cmd|internal/tools/bulk|test/compat)/', linters: [errcheck], source: 'fmt\.Fprint'}
 formatters:

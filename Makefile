@@ -315,7 +315,7 @@ cover: ## Test coverage by function, in coverage.out
 	go test -count=1 -coverprofile=coverage.out $(packages)
 	go tool cover -func=coverage.out
 
-# Fuzzing is bounded by a number of inputs, not by time: Go 1.26 may report the end
+# Fuzzing is bounded by a number of inputs, not by time: Go may report the end
 # of the fuzzing time itself as a failure (go.dev/issue/75804).
 
 # Fuzz tests that open files for each input. Go ends one that takes ten seconds for an

@@ -33,7 +33,7 @@ services:
       context: .
       dockerfile: Dockerfile.source
       args:
-        GO_IMAGE: ${WRIT_GO_IMAGE:-golang:1.26}
+        GO_IMAGE: ${WRIT_GO_IMAGE:-golang:1.27}
     hostname: n1
     environment:
       <<: *environment

@@ -35,9 +35,9 @@ jobs:
       - uses: actions/setup-go@v5
         with: {go-version-file: go.mod}
       - uses: actions/setup-python@v5
-        with: {python-version: "3.12"}
+        with: {python-version: "3.15"}
       - uses: actions/setup-node@v4
-        with: {node-version: "22"}
+        with: {node-version: "26"}
       - run: go install ./cmd/writ
       - run: writ new --lang python ../shop-python
       - run: python -m unittest

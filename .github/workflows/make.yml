@@ -14,7 +14,7 @@ jobs:
     runs-on: ubuntu-latest
     # .ci/run is written for root on Debian 12. The tests start containers and network namespaces of their own.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --init --shm-size 8g
       volumes: [/var/tmp] # the private Docker engine cannot keep its layers on the container's own
     timeout-minutes: ${{ inputs.minutes }}

@@ -1,6 +1,6 @@
 module writ/examples/vendors
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/stripe/stripe-go/v84 v84.4.1

@@ -20,7 +20,7 @@ func tree(t *testing.T, sources map[string]string) string {
 			t.Fatal(err)
 		}
 	}
-	write("go.mod", "module writ\ngo 1.26\n")
+	write("go.mod", "module writ\ngo 1.27\n")
 	for pkg, source := range sources {
 		if source != "" {
 			write(pkg+"/p.go", "package "+filepath.Base(pkg)+"\n"+source)

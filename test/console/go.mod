@@ -1,6 +1,6 @@
 module writ/test/console
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/go-rod/rod v0.116.2

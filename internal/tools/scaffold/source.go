@@ -58,7 +58,7 @@ func findSource(ctx context.Context, location string) (source, error) {
 }
 
 func remote(path, version string) source {
-	s := source{module: ownModule(), version: version, requirements: "go 1.26.0\n"}
+	s := source{module: ownModule(), version: version, requirements: "go 1.27.0\n"}
 	if path != s.module {
 		s.version, s.replacement = "v0.0.0", path+" "+version
 	}

@@ -6,22 +6,24 @@ import "runtime"
 // the test's process_test.go.
 func (o *overlay) changeGo(src string) {
 	o.declare(src+"/runtime", runtimeDeclarations)
-	proc, timers := src+"/runtime/proc.go", src+"/runtime/time.go"
+	proc, timers, maps := src+"/runtime/proc.go", src+"/runtime/time.go", src+"/internal/runtime/maps"
 
 	// Random numbers come from the seed: those of maps, math/rand, select, and timers that are due together.
 	// Goroutine 1 makes the packages' maps. A new thread draws nothing, because the machine's load decides when one starts.
 	o.replace(src+"/runtime/rand.go", `globalRand\.state\.Init\(\*seed\)`, "clear(seed[:]); $0")
 	o.prepend(src+"/runtime/rand.go", "rand", "if simulation.running && (getg().bubble != nil || getg().goid == 1) { return simulatedRand() }")
-	o.replace(src+"/runtime/rand.go", `mp\.cheaprand = rand\(\)`, "mp.cheaprand = seed[0]")
+	o.replace(src+"/runtime/rand.go", `mp\.cheaprand = uint32\(rand\(\)\)`, "mp.cheaprand = uint32(seed[0])")
+	o.replace(src+"/runtime/rand.go", `mp\.cheaprand64 = rand\(\)`, "mp.cheaprand64 = seed[1]")
 	o.replace(src+"/runtime/select.go", `j := cheaprandn\(`, "j := randn(")
 	o.replace(timers, `t\.rand = cheaprand\(\)`, "t.rand = rand32()")
 
 	// All pointers into the heap have the same hash, so that no map is ordered by address. A table that
 	// is full of them could not be split, so tables grow instead.
 	o.replace(src+"/runtime/malloc.go", `randomizeHeapBase = `, "$0 false &&")
-	o.prepend(src+"/runtime/alg.go", "alginit", "for i := range hashkey { hashkey[i] = uintptr(bootstrapRand()) }; return")
-	o.prepend(src+"/runtime/hash64.go", "r8", "if a := readUnaligned64(p) >> 36; a == 0xc || a == 0x4 { return 0 }")
-	o.replace(src+"/internal/runtime/maps/table.go", `^const maxTableCapacity = 1024`, "const maxTableCapacity = 1 << 13")
+	o.prepend(maps+"/runtime_alg.go", "AlgInit", "for i := range hashkey { hashkey[i] = uintptr(bootstrapRand()) }; return")
+	o.prepend(maps+"/runtime_hash64.go", "r8", "if a := readUnaligned64(p) >> 36; a == 0xc || a == 0x4 { return 0 }")
+	o.prepend(maps+"/runtime_hash64.go", "memHash64Fallback", "if a := k >> 36; a == 0xc || a == 0x4 { k = 0 }")
+	o.replace(maps+"/table.go", `^const maxTableCapacity = 1024`, "const maxTableCapacity = 1 << 13")
 
 	// A select starts its timers in the order of their channels, which must not be that of their addresses.
 	o.replace(src+"/runtime/chan.go", `^\tbubble +\*synctestBubble$`, "$0; number uintptr")
