@@ -95,7 +95,7 @@ func (r *Runtime) Open(number uint32, store Store) error {
 	if r.shards[number] != nil {
 		return fmt.Errorf("shard %d is open already", number)
 	}
-	s := &shard{Shard: activation.Shard{Number: number, Store: store}, store: store, ended: make(chan struct{}), left: make(chan struct{})}
+	s := &shard{Number: number, Store: store, store: store, ended: make(chan struct{}), left: make(chan struct{})}
 	s.Life, s.endLife = context.WithCancel(context.Background())
 	pid, err := r.system.SpawnRoot(newShardActor(r, s))
 	if err != nil {

@@ -101,7 +101,7 @@ func Initial(shards uint32, nodes []Node, replication int, nextGeneration func()
 		return nil
 	}
 	for number := range shards {
-		s := &shard{Placement: Placement{Shard: number}, weight: BaseWeight, leadWeight: BaseWeight}
+		s := &shard{Shard: number, weight: BaseWeight, leadWeight: BaseWeight}
 		for len(s.Replicas) < replication {
 			n := p.best(s, s.members, nil)
 			if n == nil {
@@ -305,7 +305,7 @@ func (p *planner) resolve(s *shard) {
 	for i, r := range s.Replicas {
 		h := p.hosts[r.Node]
 		if h == nil {
-			h = &host{Node: Node{Name: r.Node}}
+			h = &host{Name: r.Node}
 			p.hosts[r.Node] = h
 		}
 		m := member{Replica: r, host: h, registered: h.listed && h.Incarnation == r.Incarnation}

@@ -31,7 +31,7 @@ func (s *Set) Direct(row *recordv1.Row, isLocal func() bool) (*Attempt, *sinkv1.
 	case !k.limiter.hasFreeSlot() || k.throttle.isActive(row.GetDestination().GetTenant()) || !k.breaker.admitsDirect():
 		return nil, nil
 	}
-	c := &pendingCall{Lane: Lane{Rows: []*recordv1.Row{row}}, set: s, cfg: &s.cfg, state: v.state, sink: k, draft: edit(nil), call: newCall(v.state, k, row)}
+	c := &pendingCall{Rows: []*recordv1.Row{row}, set: s, cfg: &s.cfg, state: v.state, sink: k, draft: edit(nil), call: newCall(v.state, k, row)}
 	c.direct = true
 	demand := c.demand()
 	if demand.IsLimited() || demand.Obstacle() != nil {

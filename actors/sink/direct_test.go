@@ -68,7 +68,7 @@ func TestALimitedFunctionUsesItsSinksRateOnce(t *testing.T) {
 		node, worker := net.Pipe()
 		go pool.Serve(node, node, remote.Peer{})
 		go func() { _, _ = io.Copy(io.Discard, worker) }()
-		room := &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Room, Places: []workerproto.Places{{Free: 1}}}}
+		room := &workerproto.Frame{Type: workerproto.Room, Places: []workerproto.Places{{Free: 1}}}
 		if err := room.Write(worker); err != nil {
 			t.Fatal(err)
 		}

@@ -115,11 +115,11 @@ func (cs *calls) offer(c *call, fetched bool) *workerproto.Frame {
 		cs.keepOrForget(c)
 		return nil
 	case c.Ticket != "" && len(c.reply) > workerproto.LargeReply && !fetched:
-		return &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Ready, Number: number, Size: int64(len(c.reply))}}
+		return &workerproto.Frame{Type: workerproto.Ready, Number: number, Size: int64(len(c.reply))}
 	}
 	cs.keepOrForget(c)
 	returned := &workerproto.FunctionReturn{Number: number, Result: *c.result}
-	return &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Return, Return: returned}, Data: c.reply}
+	return &workerproto.Frame{Type: workerproto.Return, Return: returned, Data: c.reply}
 }
 
 // keepOrForget decides on a result that only a takeover could still need. The caller holds mu.
@@ -184,7 +184,7 @@ func (cs *calls) claim(l *link, f *workerproto.Frame) {
 	}
 	if c == nil || !l.owner || f.Fence < c.fence || f.Fence == c.fence && c.owner.link != nil {
 		cs.mu.Unlock()
-		l.post(&workerproto.Frame{Header: workerproto.Header{Type: workerproto.Gone, Number: f.Number}})
+		l.post(&workerproto.Frame{Type: workerproto.Gone, Number: f.Number})
 		return
 	}
 	cs.setOwner(c, o)
@@ -193,7 +193,7 @@ func (cs *calls) claim(l *link, f *workerproto.Frame) {
 	cs.mu.Unlock()
 
 	held := &workerproto.Held{Timeout: max(0, time.Until(c.timesOut).Microseconds()), InDoubt: c.InDoubt}
-	l.post(&workerproto.Frame{Header: workerproto.Header{Type: workerproto.Claimed, Number: f.Number, Held: held}})
+	l.post(&workerproto.Frame{Type: workerproto.Claimed, Number: f.Number, Held: held})
 	var frame *workerproto.Frame
 	cs.mu.Lock()
 	if c.owner == o {

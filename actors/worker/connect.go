@@ -380,7 +380,7 @@ func (l *link) startCall(ctx context.Context, f *workerproto.Frame) {
 func (l *link) obey(f *workerproto.Frame) {
 	answer, owns := l.worker.calls.obey(l, f)
 	if !owns && l.takeovers {
-		answer = &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Gone, Number: f.Number, Status: l.worker.calls.status(l, false)}}
+		answer = &workerproto.Frame{Type: workerproto.Gone, Number: f.Number, Status: l.worker.calls.status(l, false)}
 	}
 	l.post(answer)
 }
@@ -452,7 +452,7 @@ func (l *link) upgrade(c *upgradedConn) error {
 }
 
 func (l *link) send(kind workerproto.FrameType) error {
-	return l.write((&workerproto.Frame{Header: workerproto.Header{Type: kind}}).Encode())
+	return l.write((&workerproto.Frame{Type: kind}).Encode())
 }
 
 func (l *link) write(frame []byte, err error) error {
@@ -490,7 +490,7 @@ func (l *link) pinged(ctx context.Context, f *workerproto.Frame) error {
 			w.keepConnected(ctx, url.URL{Scheme: l.url.Scheme, Host: node.Address}, cmp.Or(l.serverName, l.url.Hostname()))
 		}
 	}
-	pong := &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Pong}}
+	pong := &workerproto.Frame{Type: workerproto.Pong}
 	if l.takeovers {
 		pong.Status = w.calls.status(l, true)
 	}

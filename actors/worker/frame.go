@@ -52,7 +52,7 @@ func (w *worker) runFrame(in *workerproto.Frame) ([]byte, error) {
 }
 
 func newResults(tasks int) *workerproto.Frame {
-	f := &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Results, Results: make([][]workerproto.Result, tasks)}}
+	f := &workerproto.Frame{Type: workerproto.Results, Results: make([][]workerproto.Result, tasks)}
 	for i := range f.Results {
 		f.Results[i] = []workerproto.Result{}
 	}

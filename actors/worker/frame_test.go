@@ -37,7 +37,7 @@ func TestOneMessageDoesNotSpoilAFrame(t *testing.T) {
 		results []int // of each task
 	}{{0, []int{64, 64, 64}}, {slow, []int{2, 2, 0}}, {huge, []int{1, 0, 0}}} {
 		synctest.Test(t, func(t *testing.T) {
-			in := &workerproto.Frame{Header: workerproto.Header{MaySkip: true}}
+			in := &workerproto.Frame{MaySkip: true}
 			data, _ := proto.Marshal(&v1.Add{N: test.n})
 			step := workerproto.Step{Handler: workerproto.Command, Message: in.AddMessage("writ.conformance.v1.Add", data)}
 			in.Tasks = slices.Repeat([]workerproto.Task{{Kind: "box", Steps: slices.Repeat([]workerproto.Step{step}, 64)}}, 3)

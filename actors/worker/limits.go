@@ -26,7 +26,7 @@ func newLimits(functions []SinkFunction) *limits {
 	ls := &limits{seen: map[*link]uint64{}}
 	for _, f := range functions {
 		if spec := f.spec(); spec.Limit != nil {
-			ls.functions = append(ls.functions, &limited{Places: workerproto.Places{Function: workerproto.Function(spec.ID), Free: *spec.Limit}})
+			ls.functions = append(ls.functions, &limited{Function: workerproto.Function(spec.ID), Free: *spec.Limit})
 		}
 	}
 	return ls

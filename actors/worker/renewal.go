@@ -25,7 +25,7 @@ func (l *link) renewTokens() {
 	for sent := l.token; ; {
 		if token := l.worker.tokens.Latest(); token != sent {
 			sent = token
-			l.post(&workerproto.Frame{Header: workerproto.Header{Type: workerproto.Renew, Token: token}})
+			l.post(&workerproto.Frame{Type: workerproto.Renew, Token: token})
 		}
 		select {
 		case <-tick.C:

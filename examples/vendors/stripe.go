@@ -34,7 +34,8 @@ func ChargeWithStripe(url, key string) worker.SinkFunction {
 	})))
 	return worker.Function(guides.Payments, func(ctx context.Context, call worker.SinkCall, p *v1.Payment) (*v1.Receipt, error) {
 		intent, err := client.V1PaymentIntents.Create(ctx, &stripe.PaymentIntentCreateParams{
-			Params: stripe.Params{IdempotencyKey: &call.Key},
+			IdempotencyKey: &call.Key,
+
 			Amount: &p.AmountMinor, Currency: new("eur"), PaymentMethod: &p.Card, Confirm: new(true), OffSession: new(true),
 		})
 		switch refusal, refused := errors.AsType[*stripe.Error](err); {

@@ -172,10 +172,10 @@ func New(config Config) *Core {
 	c := &Core{
 		self: config.Self, eager: config.Eager, servers: []sharding.Server{{}}, vote: stored.Vote, acked: map[uint64]int{},
 		agreed: map[uint64]uint64{}, storedCommit: stored.Commit, emptied: stored.Emptied,
-		blockage: blockage{delivers: config.Delivers, losesPackets: config.LosesPackets},
-		log:      &storage{outline: stored.log},
-		status:   Status{Role: Role{Term: stored.Vote.Term}, Commit: stored.Snapshot.Index, Applied: stored.Snapshot.Index},
-		election: election{dice: rand.New(rand.NewPCG(config.Seed, 0)), lastContact: map[uint64]int{}},
+		delivers: config.Delivers, losesPackets: config.LosesPackets,
+		log:    &storage{outline: stored.log},
+		status: Status{Role: Role{Term: stored.Vote.Term}, Commit: stored.Snapshot.Index, Applied: stored.Snapshot.Index},
+		dice:   rand.New(rand.NewPCG(config.Seed, 0)), lastContact: map[uint64]int{},
 	}
 	c.log.initial = &pb.HardState{Term: new(c.vote.Term), Vote: new(c.id(c.vote.For)), Commit: new(c.status.Commit)}
 	var err error

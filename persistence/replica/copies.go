@@ -81,8 +81,8 @@ func (c *copies) open(ctx context.Context) (transport.SnapshotHeader, *sentFile,
 		return transport.SnapshotHeader{}, nil, fmt.Errorf("open the copy: %w", err)
 	}
 	return copied.header, &sentFile{
-		LimitedReader: io.LimitedReader{R: system.NewUncachedReader(file, copied.header.Size), N: copied.header.Size},
-		file:          file, copies: c, copied: copied, unpin: c.replica.log.Pin(copied.header.Index),
+		R: system.NewUncachedReader(file, copied.header.Size), N: copied.header.Size,
+		file: file, copies: c, copied: copied, unpin: c.replica.log.Pin(copied.header.Index),
 	}, nil
 }
 

@@ -295,7 +295,7 @@ func (g *group) caughtUp() (ok bool, reason string) {
 func (g *group) announceExit() {
 	var messages []transport.Envelope
 	for _, to := range g.members.Load().Without(g.self).All() {
-		messages = append(messages, transport.Envelope{Shard: g.key.Shard, Epoch: g.key.Epoch, Message: consensus.Message{From: g.self, To: to}})
+		messages = append(messages, transport.Envelope{Shard: g.key.Shard, Epoch: g.key.Epoch, From: g.self, To: to})
 	}
 	g.host.transport.Send(messages)
 }

@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"writ/actors/entity"
-	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/raftlog"
 	"writ/test/helpers/virtual"
 )
@@ -301,7 +300,7 @@ func testCrashBeforeASecondSnapshotIsSwappedIn(t *testing.T) {
 		if s := r.Status(); s.State != Serving {
 			t.Fatalf("after %d attempts the replica stands as %s (%s)", attempt, s.State, s.Reason)
 		}
-		gone := &received{path: filepath.Join(t.TempDir(), "gone"), Snapshot: consensus.Snapshot{Index: index + 10 + attempt}}
+		gone := &received{path: filepath.Join(t.TempDir(), "gone"), Index: index + 10 + attempt}
 		if err := r.swapIn(gone); err == nil {
 			t.Fatal("a file that is not there was swapped in")
 		}

@@ -217,7 +217,7 @@ func (w *rollbackDetector) observe(e transport.Envelope) error {
 }
 
 func (w *rollbackDetector) greet(peer Server, epoch uint64) {
-	w.host.transport.SendOnce(transport.Envelope{Shard: greetingShard, Epoch: epoch, Message: consensus.Message{To: peer}})
+	w.host.transport.SendOnce(transport.Envelope{Shard: greetingShard, Epoch: epoch, To: peer})
 }
 
 // compare judges a peer by its claim, and by the stamp that it remembers of this node. If the two share their history,

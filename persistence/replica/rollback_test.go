@@ -31,8 +31,8 @@ func TestRollbackDetectorKnowsItsOwnStamps(t *testing.T) {
 			noError(t, h.openLog())
 			if first {
 				h.rollbackDetector.stamps.Last = c.last
-				h.rollbackDetector.commit(h.log.NewBatch(), []groupWrite{{Write: consensus.Write{Vote: &consensus.Vote{}}}})
-			} else if err := h.rollbackDetector.observe(transport.Envelope{Shard: stampShard, Message: consensus.Message{To: Server{Generation: c.remembered}}}); raftlog.IsCorrupt(err) != c.copied {
+				h.rollbackDetector.commit(h.log.NewBatch(), []groupWrite{{Vote: &consensus.Vote{}}})
+			} else if err := h.rollbackDetector.observe(transport.Envelope{Shard: stampShard, To: Server{Generation: c.remembered}}); raftlog.IsCorrupt(err) != c.copied {
 				t.Errorf("%s: %v", name, err)
 			}
 			_ = h.log.Close() // it repeats the finding

@@ -46,7 +46,7 @@ func Seed(dir string, self Server, state *nodev1.MetaState, files []string) erro
 		}
 		m := h.idleMeta(self.Generation)
 		h.seedLog(m.key, 1, 1)
-		alone := consensus.Configuration{Index: 1, Members: consensus.Members{Voters: []Server{self}}}
+		alone := consensus.Configuration{Index: 1, Voters: []Server{self}}
 		return m.save(&metaState{consensus.Snapshot{Index: 1, Term: 1, Configuration: alone}, state})
 	})
 	return errors.Join(err, h.log.Close(), durable.SyncDir(filepath.Join(dir, shardsDir)))

@@ -95,7 +95,7 @@ func decodeClaim(b []byte) claim {
 		b, ok = b[max(size, 0):], ok && size > 0
 		return n
 	}
-	c := claim{process: next(), run: next(), timeline: timeline{Last: next()}}
+	c := claim{process: next(), run: next(), Last: next()}
 	for n := next(); n > 0 && ok; n-- {
 		c.Breaks = append(c.Breaks, [2]uint64{next(), next()})
 	}

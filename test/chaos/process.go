@@ -154,7 +154,7 @@ func (p *Process) add(name string) error {
 	if p.nodes[name] != nil {
 		return fmt.Errorf("node %s exists", name)
 	}
-	n := &child{Node: process.Node{Binary: p.config.Binary, Flags: p.config.Args, Log: filepath.Join(p.config.Dir, name+".log")}}
+	n := &child{Binary: p.config.Binary, Flags: p.config.Args, Log: filepath.Join(p.config.Dir, name+".log")}
 	n.ID, n.Dir, n.Cluster = name, filepath.Join(p.config.Dir, name), p.config.Cluster
 	if err := p.place(n); err != nil {
 		return err

@@ -137,7 +137,7 @@ func (w *world) meet(r *rand.Rand, copied, stopped *machine) {
 	w.startInTurn(r, starting...)
 	w.must(w.eventually(100*time.Millisecond, func() error {
 		select {
-		case <-copied.node.Failed(): //nolint:errcheck // this only waits until it has stopped or is ready
+		case <-copied.node.Failed(): //nolint:errcheck // any reason to exit will do
 			return nil
 		default:
 			if copied.readiness().Ready {

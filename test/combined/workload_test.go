@@ -53,7 +53,7 @@ type application struct {
 }
 
 func newApplication(w *world) *application {
-	a := &application{witness: witness{w: w, steps: []*handlerRun{nil}, roots: map[string]*message{}, entities: map[entity.Ref]*history{}}}
+	a := &application{w: w, steps: []*handlerRun{nil}, roots: map[string]*message{}, entities: map[entity.Ref]*history{}}
 	for number := range numberOfKinds {
 		k := drawKind(w.seed, number)
 		a.all = append(a.all, k)

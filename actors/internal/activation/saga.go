@@ -120,9 +120,10 @@ func (sg *sagas) load(id string) (*openSaga, error) {
 
 func (sg *sagas) open(timer *recordv1.Timer, now time.Time) *openSaga {
 	a := sg.a
-	s := &openSaga{timer: timer, Machine: saga.Machine{
-		Saga: timer.GetSaga(), Now: now.UnixNano(), TimeHeld: a.cfg.TimersHeld() != "", Held: saga.IsHeld(timer.GetSaga(), a.cfg.Restore()),
-	}}
+	s := &openSaga{
+		timer: timer,
+		Saga:  timer.GetSaga(), Now: now.UnixNano(), TimeHeld: a.cfg.TimersHeld() != "", Held: saga.IsHeld(timer.GetSaga(), a.cfg.Restore()),
+	}
 	s.Entity = a.ref
 	s.UpdatedAt = s.Now
 	s.position = saga.PositionOf(s.Saga)

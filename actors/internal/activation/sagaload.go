@@ -15,7 +15,7 @@ import (
 
 func (sg *sagas) nameOf(s *openSaga) admission.SagaName {
 	ref := sg.a.ref
-	return admission.SagaName{Flow: admission.Flow{Tenant: ref.Tenant, Kind: ref.Kind, Command: s.Command}, Entity: ref.ID, ID: s.Id}
+	return admission.SagaName{Tenant: ref.Tenant, Kind: ref.Kind, Command: s.Command, Entity: ref.ID, ID: s.Id}
 }
 
 // appendDestination adds the destination of a call to a list, unless the call is a query, which waits in no queue.

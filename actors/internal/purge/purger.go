@@ -232,7 +232,7 @@ func (p *Purger) runPass(ctx context.Context, after laneName) (laneName, task.Re
 	if p.cfg.Format() < format.Purge || !p.Store.UsesPurge() {
 		return after, result, nil
 	}
-	pass := &pass{term: p.term, closings: closings{after: after}}
+	pass := &pass{term: p.term, after: after}
 	began := time.Now()
 	err := pass.run(ctx)
 	next, unread := p.Store.NextDue()

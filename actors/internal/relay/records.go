@@ -114,7 +114,7 @@ func (r *relay) propose(l *Lane, u *recordv1.LaneUpdate) {
 		body   recordv1.Record_Lane
 		named  recordv1.LaneUpdate
 		to     recordv1.Ref
-	}{written: written{lane: l, update: u}}
+	}{lane: l, update: u}
 	m.named = recordv1.LaneUpdate{Source: r.Name, Destination: protoref.Set(&m.to, l.to), Change: u.GetChange()}
 	m.body.Lane, m.record.Body = &m.named, &m.body
 	rec, then := &m.record, func(err error) {

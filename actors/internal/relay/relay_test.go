@@ -26,7 +26,7 @@ func (endless) Context() context.Context { return context.Background() }
 // A source may send to ever new destinations, so a relay keeps only a few idle lanes in memory.
 func TestLanesKept(t *testing.T) {
 	t.Parallel()
-	r := &relay{Source: Source{Counts: &Counts{}, Store: pausedLanes{}, Leadership: endless{}}}
+	r := &relay{Counts: &Counts{}, Store: pausedLanes{}, Leadership: endless{}}
 	for i := range 3 * MaxIdleLanes {
 		to := protoref.Of(entity.Ref{Tenant: "t", Kind: "b", ID: fmt.Sprint(i)})
 		for n := range uint64(2) {

@@ -77,8 +77,8 @@ func (t *Queue) readOn(p *pass) {
 func (t *Queue) readPage(p *pass) {
 	next := &page{
 		inTerm: inTerm{t.Leadership}, of: p, limit: t.pageSize(), backlog: p.backlog, step: p.step,
-		search: search{store: t.Store, tasks: t.cfg.Tasks, wants: p.wants, position: p.position, gaps: p.gaps.before(p.earliestSet)},
-		long:   time.Since(p.began) >= slowTimers, overtakes: p == t.urgent,
+		store: t.Store, tasks: t.cfg.Tasks, wants: p.wants, position: p.position, gaps: p.gaps.before(p.earliestSet),
+		long: time.Since(p.began) >= slowTimers, overtakes: p == t.urgent,
 	}
 	p.earliestSet = math.MaxInt64
 	t.system.Go(func() {

@@ -29,7 +29,7 @@ func (s *crowdedIndex) DueTimers(after timerrole.Position, _ int64, limit int) (
 	}
 	<-time.After(time.Millisecond)
 	for at := after.At + 1; at <= s.timers && len(due) < limit; at++ {
-		due = append(due, timerrole.Due{Position: timerrole.Position{At: at}})
+		due = append(due, timerrole.Due{At: at})
 	}
 	return due, 0, nil
 }

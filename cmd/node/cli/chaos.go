@@ -202,7 +202,7 @@ func (c *chaosCommand) runNode(ctx context.Context, kinds definers, std streams)
 	if err != nil {
 		return err
 	}
-	serve := serveCommand{clusterFlags: clusterFlags{HeapFloorMB: 64}}
+	serve := serveCommand{HeapFloorMB: 64}
 	log := serve.newLogger(std.err, n.ID, slog.LevelInfo)
 	_, err = serve.serve(ctx, node.Config{
 		ID: n.ID, Dir: n.Dir, Cluster: n.Cluster, GRPC: n.GRPC, HTTP: n.HTTP, Gossip: n.Gossip, Raft: n.Raft, InitialNodes: n.InitialNodes, Join: n.Join,

@@ -101,7 +101,7 @@ func (f *waitFlags) previewState(ctx context.Context, std streams, req *nodev1.S
 		fmt.Fprintf(std.out, "%s would accept replicas and leaderships again\n", node)
 	}
 	state := strings.ToLower(s.GetMeta().GetNodes()[node].GetState().String())
-	return nodeResult{Node: node, State: state, Progress: adminclient.Progress{Left: &left}}, nil
+	return nodeResult{Node: node, State: state, Left: &left}, nil
 }
 
 // setState asks the cluster to set a node's state. It then polls the cluster's status until the function

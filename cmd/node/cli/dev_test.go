@@ -202,7 +202,7 @@ func TestDevWithTokens(t *testing.T) {
 	t.Parallel()
 	for _, tokens := range []string{"", "tokens.json"} {
 		var out strings.Builder
-		c := devCommand{clusterFlags: clusterFlags{Tokens: tokens}}
+		c := devCommand{Tokens: tokens}
 		noError(t, c.announce(&out, readyFile{Nodes: []readyNode{{GRPC: "127.0.0.1:1"}}}, account.Kinds()))
 		if got := strings.Contains(out.String(), "variable WRIT_TOKEN"); got != (tokens != "") {
 			t.Errorf("--tokens %q:\n%s", tokens, out.String())
@@ -262,7 +262,7 @@ func TestDevShardsIgnored(t *testing.T) {
 		has   int
 		want  string
 	}{{0, 8, ""}, {0, 16, ""}, {8, 8, ""}, {16, 8, "the cluster was formed with 8 shards; --shards 16 is ignored: \"writ cluster split\" adds shards\n"}, {8, 1, "the cluster was formed with 1 shard; --shards 8 is ignored: \"writ cluster split\" adds shards\n"}} {
-		c := devCommand{clusterFlags: clusterFlags{Shards: tt.given}}
+		c := devCommand{Shards: tt.given}
 		if got := c.ignored(tt.has); got != tt.want {
 			t.Errorf("--shards %d of %d: %q, want %q", tt.given, tt.has, got, tt.want)
 		}

@@ -38,7 +38,7 @@ func onBothRoutes(t *testing.T, test func(*routeRig)) {
 	t.Helper()
 	t.Parallel()
 	for name, padding := range map[string]int{"direct": 0, "ledger": 17 << 10} {
-		virtual.Run(t, name, func(t *testing.T) { test(&routeRig{callRig: callRig{t: t}, padding: strings.Repeat("x", padding)}) })
+		virtual.Run(t, name, func(t *testing.T) { test(&routeRig{t: t, padding: strings.Repeat("x", padding)}) })
 	}
 }
 
@@ -161,7 +161,7 @@ func TestLimitedSinkServesOneIDFromOneNode(t *testing.T) {
 
 func TestExplainSaysThatDirectCallsLeaveNoRecord(t *testing.T) {
 	virtual.Test(t, func(t *testing.T) {
-		r := &routeRig{callRig: callRig{t: t}}
+		r := &routeRig{t: t}
 		r.start(1, "", func() { <-time.After(time.Second) })
 		r.pay("a", "delete")
 		r.writ("explain --entity payer/a --key delete", "it may have taken effect")

@@ -61,7 +61,7 @@ type replyRig struct {
 
 func newReplyRig(t *testing.T, strict bool) *replyRig {
 	t.Helper()
-	r := &replyRig{callRig: callRig{t: t, attempts: map[string][]time.Time{}, Cluster: nodetest.Start(t, 1, account.Kinds, withAPI)}}
+	r := &replyRig{t: t, attempts: map[string][]time.Time{}, Cluster: nodetest.Start(t, 1, account.Kinds, withAPI)}
 	server := virtual.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		key := req.Header.Get("Idempotency-Key")
 		body, _ := io.ReadAll(req.Body) // the test compares it

@@ -59,7 +59,7 @@ func (c *sinksSettleCommand) change(ctx context.Context, std streams, admin node
 
 // verdicts returns the verdicts that the arguments give. There are none if the calls are to be listed.
 func (c *sinksSettleCommand) verdicts() ([]callVerdict, error) {
-	one := callVerdict{callName: callName{id: c.Event, to: c.To}}
+	one := callVerdict{id: c.Event, to: c.To}
 	if err := (entityFlag{c.Entity}).split(&one.sourceKind, &one.sourceID); err != nil {
 		return nil, err
 	}

@@ -83,7 +83,7 @@ const maxVerdicts = 200_000
 func readVerdicts(path string, flag sinkv1.Call_State) (verdicts []callVerdict, _ error) {
 	placeOf := map[callName]string{}
 	err := eachItem(path, func(item bulk.Item) error {
-		v := callVerdict{callName: callName{id: string(item.Text)}, place: item.Place + ": "}
+		v := callVerdict{id: string(item.Text), place: item.Place + ": "}
 		if !utf8.Valid(item.Text) {
 			return errors.New("save the file as UTF-8")
 		}

@@ -34,7 +34,7 @@ func (s *session) functions(t *testing.T, simulated bool, matches func(manifest.
 
 func (s *session) callFunction(call workerproto.FunctionCall, request []byte) (result workerproto.Result, reply []byte, err error) {
 	call.Message.Data = workerproto.Span{0, uint32(len(request))}
-	res, err := s.exchange(&frame{header{Header: workerproto.Header{Type: workerproto.Call, Call: &call}}, request})
+	res, err := s.exchange(&frame{header{Type: workerproto.Call, Call: &call}, request})
 	switch {
 	case err != nil:
 		return result, nil, err

@@ -334,7 +334,7 @@ func (s *session) callSink(e connectors.Event) (*sinkv1.Answer, error) {
 	} else {
 		err = commandjson.Unmarshal(protojson.UnmarshalOptions{}, e.Body, request)
 	}
-	call := &frame{header: header{Header: workerproto.Header{Type: "sink"}, Kind: e.Sink}}
+	call := &frame{Type: "sink", Kind: e.Sink}
 	if err := cmp.Or(err, call.setMessage(request)); err != nil {
 		return nil, err
 	}

@@ -150,13 +150,14 @@ func (c *Client) Do(r Request) (*Reply, connectors.Result) {
 		return nil, outcome.Because(`no connection to %s: its TLS server says %q: check "url" and "client_cert"`, r.URL.Host, mistake)
 	}
 	body := connectors.Redact(string(raw), r.Secrets...)
-	reply := &Reply{Broken: err != nil, Repeated: connections.Load() > 1, Answer: connectors.Answer{
+	reply := &Reply{
+		Broken: err != nil, Repeated: connections.Load() > 1,
 		Status:  response.StatusCode,
 		Headers: make(map[string]string, len(response.Header)),
 		Body:    []byte(body[:min(len(body), entityext.MaxMessage)]),
 		Cut:     err != nil || max(len(raw), len(body)) > entityext.MaxMessage,
 		Size:    int(max(0, response.ContentLength)),
-	}}
+	}
 	// Drop cookies, because a session cookie is a credential and the response may be stored.
 	response.Header.Del("Set-Cookie")
 	for name, values := range response.Header {

@@ -94,7 +94,7 @@ func HistoryOf(res *writv1.ShowResponse, state any) History {
 	}
 	return History{
 		Tables: res.GetTables(), NextKey: next,
-		Entity:  Entity{ID: e.GetId(), Version: e.GetVersion(), Deleted: e.GetDeleted(), State: state},
+		ID: e.GetId(), Version: e.GetVersion(), Deleted: e.GetDeleted(), State: state,
 		Indexes: res.GetIndexes(), More: res.GetMore(), Sampled: res.GetCommandsSampled(), Age: res.GetAge().AsDuration().Seconds(),
 		Outgoing: each(res.GetOutgoing(), laneOf), Incoming: each(res.GetIncoming(), laneOf),
 		Commands: each(res.GetCommands(), func(c *writv1.ShowResponse_Command) command {

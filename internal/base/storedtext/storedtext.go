@@ -25,8 +25,8 @@ func WithWorker(reason, worker string) string {
 
 // WorkerOf returns the name that WithWorker has added to a reason, or "".
 func WorkerOf(reason string) string {
-	if i := strings.LastIndex(reason, workerLabel); i >= 0 {
-		return strings.TrimSuffix(reason[i+len(workerLabel):], ")")
+	if _, after, ok := strings.CutLast(reason, workerLabel); ok {
+		return strings.TrimSuffix(after, ")")
 	}
 	return ""
 }

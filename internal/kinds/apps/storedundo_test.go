@@ -51,7 +51,7 @@ func orderApp(t *testing.T, rule string, ran *[]string) func() []entity.Definer 
 		return app.Kinds(apps.Runner{Pool: remote.NewPool(remote.Config{
 			Logger: slog.New(slog.DiscardHandler),
 			Direct: func(in *workerproto.Frame) (*workerproto.Frame, error) {
-				out := &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Results}}
+				out := &workerproto.Frame{Type: workerproto.Results}
 				for _, task := range in.Tasks {
 					out.Results = append(out.Results, []workerproto.Result{handle(task.Kind, task.Steps[0])})
 				}

@@ -31,7 +31,7 @@ func (r rig) handle(role Role, message proto.Message) (worker string, ok bool) {
 // raising is a function that fails at once.
 func raising(c net.Conn, in *workerproto.Frame) {
 	returned := &workerproto.FunctionReturn{Number: in.Call.Number, Result: workerproto.Result{Error: new("broken")}}
-	_ = (&workerproto.Frame{Header: workerproto.Header{Type: workerproto.Return, Return: returned}}).Write(c)
+	_ = (&workerproto.Frame{Type: workerproto.Return, Return: returned}).Write(c)
 }
 
 func TestWorkersTakeTurnsAtEachMessage(t *testing.T) {

@@ -133,8 +133,8 @@ type received struct {
 // buffered some of the connection's bytes.
 func (p *Pool) Serve(socket net.Conn, in io.Reader, peer Peer) {
 	c := &conn{
-		Worker: Worker{App: peer.App, Manifest: peer.Manifest, Name: peer.Name, typed: peer.Typed, strict: peer.Strict, Address: socket.RemoteAddr().String(), Since: time.Now()},
-		pool:   p, socket: socket, wake: make(chan struct{}, 1), mayKind: peer.MayKind, functions: peer.Functions, takeovers: peer.Takeovers,
+		App: peer.App, Manifest: peer.Manifest, Name: peer.Name, typed: peer.Typed, strict: peer.Strict, Address: socket.RemoteAddr().String(), Since: time.Now(),
+		pool: p, socket: socket, wake: make(chan struct{}, 1), mayKind: peer.MayKind, functions: peer.Functions, takeovers: peer.Takeovers,
 		clients: line{window: firstWindow}, background: line{window: firstWindow}, transit: frameTrip,
 		due: time.Now().Add(workerproto.PingInterval + workerproto.AnswerTimeout),
 	}
@@ -230,7 +230,7 @@ func (c *conn) sayBye(why error) {
 	done := c.done
 	c.pool.mu.Unlock()
 	_ = c.socket.SetWriteDeadline(time.Now().Add(100 * time.Millisecond))
-	_ = (&workerproto.Frame{Header: workerproto.Header{Type: workerproto.Bye, Reason: why.Error(), Done: done}}).Write(c.socket)
+	_ = (&workerproto.Frame{Type: workerproto.Bye, Reason: why.Error(), Done: done}).Write(c.socket)
 	_ = c.socket.Close()
 }
 
@@ -367,7 +367,7 @@ func (c *conn) nextFrame() (*workerproto.Frame, error) {
 	case sent == nil:
 		return c.nextCall(), nil
 	}
-	f := &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Tasks, Announce: sent.tasks[0].suspect, MaySkip: true}}
+	f := &workerproto.Frame{Type: workerproto.Tasks, Announce: sent.tasks[0].suspect, MaySkip: true}
 	f.Data, f.Tasks = make([]byte, 0, sent.bytes), make([]workerproto.Task, len(sent.tasks))
 	for i, t := range sent.tasks {
 		f.Tasks[i] = t.encode(f)

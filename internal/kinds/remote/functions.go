@@ -450,13 +450,13 @@ func (c *conn) nextCall() *workerproto.Frame {
 	f := c.calls[i]
 	if f.sent {
 		f.told = true
-		return &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Unwanted, Number: f.call.Number}}
+		return &workerproto.Frame{Type: workerproto.Unwanted, Number: f.call.Number}
 	}
 	f.sent, f.call.Message.Data = true, workerproto.Span{0, uint32(len(f.request))}
 	f.sentAt = time.Now()
 	f.pingsBefore = c.pings
 	c.enforceDue()
-	return &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Call, Call: &f.call}, Data: f.request}
+	return &workerproto.Frame{Type: workerproto.Call, Call: &f.call, Data: f.request}
 }
 
 // returned hands a function's result to its call. The caller holds the pool's mutex.

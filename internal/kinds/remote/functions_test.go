@@ -34,7 +34,7 @@ func calling(function func(net.Conn, *workerproto.Frame)) func(net.Conn, *worker
 func echo(c net.Conn, in *workerproto.Frame) {
 	<-time.After(20 * time.Second)
 	returned := &workerproto.FunctionReturn{Number: in.Call.Number, Result: workerproto.Result{Reply: &in.Call.Message.Data}}
-	_ = (&workerproto.Frame{Header: workerproto.Header{Type: workerproto.Return, Return: returned}, Data: in.Data}).Write(c)
+	_ = (&workerproto.Frame{Type: workerproto.Return, Return: returned, Data: in.Data}).Write(c)
 }
 
 func (r rig) call(request string, timeout time.Duration) error {
@@ -126,7 +126,7 @@ func TestAWorkerThatStaysLateLosesItsCalls(t *testing.T) {
 func stopsWhenTold(c net.Conn, in *workerproto.Frame) {
 	if in.Type == workerproto.Unwanted {
 		returned := &workerproto.FunctionReturn{Number: in.Number, Result: workerproto.Result{NotYet: &workerproto.NotYet{Reason: "STOPPED"}}}
-		_ = (&workerproto.Frame{Header: workerproto.Header{Type: workerproto.Return, Return: returned}}).Write(c)
+		_ = (&workerproto.Frame{Type: workerproto.Return, Return: returned}).Write(c)
 	}
 }
 

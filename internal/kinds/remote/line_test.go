@@ -16,7 +16,7 @@ import (
 
 // sleeping is a worker that takes Add.N nanoseconds for each task.
 func sleeping(c net.Conn, in *workerproto.Frame) {
-	out, began := &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Results}}, time.Now()
+	out, began := &workerproto.Frame{Type: workerproto.Results}, time.Now()
 	for _, task := range in.Tasks {
 		<-time.After(time.Duration(decodeSpan(in, task.Steps[0].Message.Data, &v1.Add{}).GetN()))
 		out.Results = append(out.Results, []workerproto.Result{{}})

@@ -276,7 +276,7 @@ func (p *Pool) run(t *task) error {
 
 func (p *Pool) runDirect(t *task) error {
 	t.offered = len(t.steps)
-	tasks := &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Tasks}}
+	tasks := &workerproto.Frame{Type: workerproto.Tasks}
 	tasks.Tasks = []workerproto.Task{t.encode(tasks)}
 	f, err := p.cfg.Direct(tasks)
 	if err != nil {

@@ -83,12 +83,12 @@ func (r rig) connect(answer func(net.Conn, *workerproto.Frame), changes ...func(
 }
 
 func send(c net.Conn, kind workerproto.FrameType) {
-	_ = (&workerproto.Frame{Header: workerproto.Header{Type: kind}}).Write(c)
+	_ = (&workerproto.Frame{Type: kind}).Write(c)
 }
 
 // adding answers each step with the state plus its Add.
 func adding(c net.Conn, in *workerproto.Frame) {
-	out := &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Results}}
+	out := &workerproto.Frame{Type: workerproto.Results}
 	for _, task := range in.Tasks {
 		box := decodeSpan(in, task.State, &v1.Box{})
 		var results []workerproto.Result
@@ -282,7 +282,7 @@ func TestSkippedTasksAreSentAgain(t *testing.T) {
 	withRig(t, func(t *testing.T, r rig) {
 		r.connect(func(c net.Conn, f *workerproto.Frame) {
 			<-time.After(10 * time.Millisecond)
-			out := &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Results, Results: make([][]workerproto.Result, len(f.Tasks))}}
+			out := &workerproto.Frame{Type: workerproto.Results, Results: make([][]workerproto.Result, len(f.Tasks))}
 			out.Results[0] = []workerproto.Result{{}}
 			_ = out.Write(c)
 		})

@@ -19,7 +19,7 @@ func tell(c net.Conn, h workerproto.Header) { _ = (&workerproto.Frame{Header: h}
 
 func sendReply(c net.Conn, number uint64, size uint32) {
 	returned := &workerproto.FunctionReturn{Number: number, Result: workerproto.Result{Reply: &workerproto.Span{0, size}}}
-	_ = (&workerproto.Frame{Header: workerproto.Header{Type: workerproto.Return, Return: returned}, Data: make([]byte, size)}).Write(c)
+	_ = (&workerproto.Frame{Type: workerproto.Return, Return: returned, Data: make([]byte, size)}).Write(c)
 }
 
 // start makes a call with a timeout of a minute in the background.

@@ -223,7 +223,7 @@ func (c *check) kinds() {
 	for name, def := range c.own {
 		history, _ := c.History.Kind(name)
 		k := &kindDiff{
-			diff: diff{subject: "kind " + name}, cluster: c.Cluster, registry: c.registry, def: def,
+			subject: "kind " + name, cluster: c.Cluster, registry: c.registry, def: def,
 			history: history, old: history.GetSchema(), next: Describe(def), stored: c.Stored[name],
 		}
 		k.compare()

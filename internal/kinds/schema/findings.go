@@ -22,10 +22,8 @@ func Changes(findings []*nodev1.CheckAppResponse_Finding) []Change {
 		n := f.GetAffects()
 		changes[i] = Change{
 			Breaks: f.GetBreaks(), Subject: f.GetSubject(), Text: f.GetText(), NameTaken: f.GetNameTaken(),
-			Amount: Amount{
-				Timers: n.GetTimers(), Events: n.GetEvents(), States: n.GetStates(), Tables: n.GetTables(),
-				JournalEntries: n.GetJournalEntries(), Jobs: n.GetJobs(), Sagas: n.GetSagas(),
-			},
+			Timers: n.GetTimers(), Events: n.GetEvents(), States: n.GetStates(), Tables: n.GetTables(),
+			JournalEntries: n.GetJournalEntries(), Jobs: n.GetJobs(), Sagas: n.GetSagas(),
 		}
 	}
 	return changes

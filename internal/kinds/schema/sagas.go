@@ -30,7 +30,7 @@ func (c *check) sagas() {
 		}
 	}
 	for f, n := range affected {
-		c.report.Add(Change{Breaks: true, Subject: f.subject, Text: f.text, Amount: Amount{Sagas: n}})
+		c.report.Add(Change{Breaks: true, Subject: f.subject, Text: f.text, Sagas: n})
 	}
 	// The deployed version keeps running until the switch, so any of its steps can still come into use.
 	risk := ". No saga needs it now, but one that does by the time of the switch gets stuck"

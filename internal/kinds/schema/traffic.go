@@ -74,7 +74,7 @@ func (h *History) CheckTraffic(program string, registry *entity.Registry, sinks 
 		slices.Sort(destinations)
 		var receivers []*entity.Definition
 		for _, kind := range slices.Compact(destinations) {
-			l := &link{diff: diff{subject: "kind " + kind}, history: h, program: program, from: from, kind: kind, def: registry.Kind(kind)}
+			l := &link{subject: "kind " + kind, history: h, program: program, from: from, kind: kind, def: registry.Kind(kind)}
 			l.was, l.to = h.Kind(kind)
 			if l.def != nil {
 				l.to = entityext.Of(l.def).App

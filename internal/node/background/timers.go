@@ -116,8 +116,8 @@ func (s *timerScan) advance(store timerStore, kinds *entity.Registry, restore *n
 			return nil
 		}
 		s.partial = timerTally{
-			TimerCounts: TimerCounts{ByProblem: map[string]int{}, Sagas: map[SagaGroup]SagaCount{}, Steps: map[SagaStep]int{}},
-			problems:    map[string]*writv1.Problem{}, inputs: inputs, at: now, expires: math.MaxInt64,
+			ByProblem: map[string]int{}, Sagas: map[SagaGroup]SagaCount{}, Steps: map[SagaStep]int{},
+			problems: map[string]*writv1.Problem{}, inputs: inputs, at: now, expires: math.MaxInt64,
 		}
 	}
 	s.partial.advanceAges(now)

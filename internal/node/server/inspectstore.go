@@ -175,7 +175,7 @@ func chainLanes(store *persistence.Store, ref entity.Ref, req *nodev1.InspectReq
 	}
 	lanes, err := store.LanesFrom(persistence.LaneName{Source: ref}, false, 4*pageSize)
 	if err == nil && req.GetSource() != nil {
-		back := persistence.LaneState{LaneName: persistence.LaneName{Source: ref, Destination: protoref.Entity(req.GetSource())}}
+		back := persistence.LaneState{Source: ref, Destination: protoref.Entity(req.GetSource())}
 		back.Lane, err = store.Lane(ref, back.Destination)
 		lanes = append(lanes, back)
 	}

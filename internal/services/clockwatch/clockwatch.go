@@ -312,7 +312,7 @@ func (m *Monitor) update(change func()) *verdict {
 // evaluate decides whether the local clock is correct. The caller holds m.mu.
 func (m *Monitor) evaluate(before *verdict) *verdict {
 	origin, now := m.read()
-	v := &verdict{Status: Status{Incidents: before.Incidents}, origin: origin, at: now}
+	v := &verdict{Incidents: before.Incidents, origin: origin, at: now}
 	if m.stepHold < 0 {
 		return v
 	}

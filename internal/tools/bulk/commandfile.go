@@ -167,7 +167,7 @@ func (r *objectReader) next() (fileObject, error) {
 		b, err := r.byte()
 		switch {
 		case errors.Is(err, io.EOF) && r.list > 0:
-			o := fileObject{position: position{line: r.list}, err: errors.New("the list that starts here is not closed: is the file complete?")}
+			o := fileObject{line: r.list, err: errors.New("the list that starts here is not closed: is the file complete?")}
 			r.list = 0
 			return o, nil
 		case err != nil:
@@ -207,7 +207,7 @@ func (r *objectReader) byte() (byte, error) {
 // continue on the next line, it stops there, so that the syntax error is reported for the right line.
 func (r *objectReader) object() (fileObject, error) {
 	r.nth++
-	o := fileObject{position: position{line: r.line}, text: append(make([]byte, 0, 256), '{')}
+	o := fileObject{line: r.line, text: append(make([]byte, 0, 256), '{')}
 	if r.nth > 1 {
 		o.nth = r.nth
 	}
@@ -273,7 +273,7 @@ func (r *objectReader) continues(last, open byte) bool {
 // other reads the rest of a line that does not start with a JSON object, given its first byte. The returned
 // fileObject has no text if the line is a comment or a Markdown code fence.
 func (r *objectReader) other(first byte) (fileObject, error) {
-	o := fileObject{position: position{line: r.line}, text: []byte{first}}
+	o := fileObject{line: r.line, text: []byte{first}}
 	afterObject := r.afterObject
 	for {
 		b, err := r.byte()

@@ -286,7 +286,7 @@ func (r *csvReader) next() (fileObject, error) {
 		}
 		if malformed, ok := errors.AsType[*csv.ParseError](err); ok {
 			why := errors.New(`a quotation mark is misplaced or not closed: enclose the cell in them, and write each one inside it as ""`)
-			return fileObject{position: position{line: r.headerLine + malformed.StartLine}, err: why}, nil
+			return fileObject{line: r.headerLine + malformed.StartLine, err: why}, nil
 		}
 		if err != nil {
 			return fileObject{}, err
@@ -299,7 +299,7 @@ func (r *csvReader) next() (fileObject, error) {
 			continue
 		}
 		line, _ := r.rows.FieldPos(0)
-		o := fileObject{position: position{line: r.headerLine + line}}
+		o := fileObject{line: r.headerLine + line}
 		o.text, o.err = r.object(cells)
 		if o.err == nil {
 			o.warnings = r.warnings(cells, spansLines)

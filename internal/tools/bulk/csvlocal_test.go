@@ -36,7 +36,7 @@ func TestLocalSpellings(t *testing.T) {
 		{date, ';', "mdy", "01/02/2026", "2026-01-02"},
 		{date, ';', "mdy", "13/01/2026", ""},
 	} {
-		r := &csvReader{csvLayout: &csvLayout{CSV: CSV{DecimalSeparator: tt.flag, DateOrder: tt.flag}}, rows: &csv.Reader{Comma: tt.delimiter}}
+		r := &csvReader{csvLayout: &csvLayout{DecimalSeparator: tt.flag, DateOrder: tt.flag}, rows: &csv.Reader{Comma: tt.delimiter}}
 		declared := fieldtype.Type{Field: &schemav1.Field{Type: tt.of}}
 		for cell := range strings.SplitSeq(tt.cells, "|") {
 			got, err := r.typedText(cell, declared)
@@ -56,7 +56,7 @@ func FuzzLocalNumber(f *testing.F) {
 	f.Add("-1 250")
 	f.Fuzz(func(t *testing.T, cell string) {
 		read := func(separator string) string {
-			r := &csvReader{csvLayout: &csvLayout{CSV: CSV{DecimalSeparator: separator}}, rows: &csv.Reader{Comma: ';'}}
+			r := &csvReader{csvLayout: &csvLayout{DecimalSeparator: separator}, rows: &csv.Reader{Comma: ';'}}
 			number, _ := r.number(cell)
 			return number
 		}

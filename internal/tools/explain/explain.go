@@ -33,11 +33,11 @@ type Question struct {
 // ParseEvent parses an event id of the form KIND/ID#N, or KIND/ID#EPOCH.N as listings print it. It returns
 // the emitter (KIND/ID) as text instead of as a reference, because only the caller knows the tenant.
 func ParseEvent(text string) (source string, id *recordv1.EventId, err error) {
-	at := strings.LastIndex(text, "#")
-	if at < 0 {
+	source, number, ok := strings.CutLast(text, "#")
+	if !ok {
 		return "", nil, errors.New("give KIND/ID#N, e.g. account/alice#3")
 	}
-	id, number := &recordv1.EventId{}, text[at+1:]
+	id = &recordv1.EventId{}
 	if epoch, rest, both := strings.Cut(number, "."); both {
 		number = rest
 		if id.Epoch, err = strconv.ParseUint(epoch, 10, 64); err != nil || id.GetEpoch() == 0 {
@@ -47,7 +47,7 @@ func ParseEvent(text string) (source string, id *recordv1.EventId, err error) {
 	if id.Sequence, err = strconv.ParseUint(number, 10, 64); err != nil || id.GetSequence() == 0 {
 		return "", nil, errors.New("events of a source are numbered from 1")
 	}
-	return text[:at], id, nil
+	return source, id, nil
 }
 
 // Gather traces a key, an event or an entity across nodes, including the events that followed from it.

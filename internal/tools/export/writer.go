@@ -85,7 +85,7 @@ type Writer struct {
 
 // NewWriter returns a writer whose Types the caller must set. The caller must also flush it.
 func NewWriter(to io.Writer) *Writer {
-	w := &Writer{Summary: Summary{Undecoded: map[string]uint64{}, Unnamed: map[string]uint64{}, Unserved: map[string]uint64{}}}
+	w := &Writer{Undecoded: map[string]uint64{}, Unnamed: map[string]uint64{}, Unserved: map[string]uint64{}}
 	w.Progress = func(int, int) {}
 	w.buffer = bufio.NewWriterSize(to, 64<<10)
 	w.lines = json.NewEncoder(w.buffer)

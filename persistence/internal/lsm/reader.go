@@ -21,7 +21,7 @@ type reader struct {
 
 // NewReader implements [layout.Layout].
 func (f *File) NewReader() layout.Reader {
-	return &reader{Reader: table.Reader{Disk: f.Disk, Cache: f.Cache}, store: f.store, version: f.version}
+	return &reader{Disk: f.Disk, Cache: f.Cache, store: f.store, version: f.version}
 }
 
 func (r *reader) Reset(mode layout.Mode) {

@@ -82,7 +82,7 @@ func (x *Index) KeysOf(idem *boltcheck.Bucket, name []byte, visit func(record []
 // then adds a run that indexes them. If there are no new keys, it merges x.runs[from:] instead.
 func (x *Index) write(idem *boltcheck.Bucket, level *memtable.Level, from int) (err error) {
 	prefix := codec.AppendNumber(nil, x.Generation)
-	w := outcomeWriter{parts: parts{seed: partSeed(x.Generation)}, index: x}
+	w := outcomeWriter{seed: partSeed(x.Generation), index: x}
 	if x.Blocks > 0 && idem.Bucket(prefix) == nil {
 		panic(block.ErrMissing)
 	}

@@ -19,7 +19,7 @@ type Reader struct {
 
 // NewReader implements [layout.Layout].
 func (f *File) NewReader() layout.Reader {
-	return &Reader{Reader: inplace.Reader{DB: f.DB.Bolt, Optional: codec.FinishedBucket}, keys: f.keys}
+	return &Reader{DB: f.DB.Bolt, Optional: codec.FinishedBucket, keys: f.keys}
 }
 
 // Get implements [layout.Reader].

@@ -55,7 +55,7 @@ func TestMergesMustCatchUp(t *testing.T) {
 	for drainMB, counts := range map[float64]bool{100: true, 5: false} {
 		synctest.Test(t, func(t *testing.T) {
 			end := time.Now().Add(time.Minute)
-			c := &cluster{options: options{clients: 1}, system: merging{backlog: func() float64 {
+			c := &cluster{clients: 1, system: merging{backlog: func() float64 {
 				if left := time.Until(end).Seconds(); left > 0 {
 					return 10e6 * (60 - left)
 				}
@@ -72,7 +72,7 @@ func TestMergesMustCatchUp(t *testing.T) {
 func TestDueMergesLowerTheRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		c := &cluster{options: options{clients: 1}, system: merging{backlog: func() float64 {
+		c := &cluster{clients: 1, system: merging{backlog: func() float64 {
 			return 1e9 * float64(time.Since(began)%(80*time.Second)/time.Minute)
 		}}}
 		f, err := c.measureLoad(t.Context(), time.Minute, 0, func(ctx context.Context) error { return sleep(ctx, 10*time.Millisecond) })

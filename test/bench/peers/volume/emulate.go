@@ -42,11 +42,9 @@ func Emulate(args []string) error {
 	forever := time.Hour
 	server, err := fs.Mount(dir, root, &fs.Options{
 		AttrTimeout: &forever, EntryTimeout: &forever,
-		MountOptions: fuse.MountOptions{
-			DirectMount: true, DisableXAttrs: true, MaxWrite: operationSize,
-			// The loop device must be able to have many operations in flight.
-			MaxBackground: 64, ExtraCapabilities: fuse.CAP_ASYNC_DIO,
-		},
+		DirectMount: true, DisableXAttrs: true, MaxWrite: operationSize,
+		// The loop device must be able to have many operations in flight.
+		MaxBackground: 64, ExtraCapabilities: fuse.CAP_ASYNC_DIO,
 		OnAdd: func(ctx context.Context) {
 			root.AddChild(diskName, root.NewPersistentInode(ctx, d, fs.StableAttr{}), false)
 		},
