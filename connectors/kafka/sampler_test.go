@@ -74,12 +74,19 @@ func answerEmpty(cluster *kfake.Cluster, while *atomic.Bool, throttleMillis int3
 		cluster.KeepControl()
 		cluster.SleepControl(func() { <-time.After(100 * time.Millisecond) }) // as a long poll does
 		empty := kmsg.NewFetchResponseTopicPartition()
-		empty.HighWatermark, empty.LastStableOffset, empty.RecordBatches = 1, 1, batches
+		empty.HighWatermark, empty.LastStableOffset = 1, 1
+		if readsFirstOffset(req.(*kmsg.FetchRequest)) { // a broker sends no batch at the end of a partition
+			empty.RecordBatches = batches
+		}
 		res := req.ResponseKind().(*kmsg.FetchResponse)
 		res.ThrottleMillis = throttleMillis
 		res.Topics = []kmsg.FetchResponseTopic{{Topic: "in", TopicID: id, Partitions: []kmsg.FetchResponseTopicPartition{empty}}}
 		return res, nil, while.Load()
 	})
+}
+
+func readsFirstOffset(req *kmsg.FetchRequest) bool {
+	return len(req.Topics) > 0 && req.Topics[0].Partitions[0].FetchOffset == 0
 }
 
 // emptiedBatch returns the batch at offset 0 after compaction has removed its record.
