@@ -1,9 +1,11 @@
 package worker
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -110,4 +112,28 @@ func TestSendHTTPRepeatsOnlyWhatHTTP2HasNotProcessed(t *testing.T) {
 	check(cloning{plain}, nil, "protocol", "unknown")
 	check(signing{plain}, strings.NewReader("{}"), "protocol", "unknown")
 	check(plain, io.MultiReader(strings.NewReader("{}")), "goaway", "unsent")
+}
+
+// A dialer's own requests share the context of the request that it dials for, but are no tries of that one.
+func TestSendHTTPWithADialerThatUsesHTTP2(t *testing.T) {
+	answers := make(chan string, 2)
+	answers <- "ok"
+	answers <- "ok"
+	tunnel, vendor := serveHTTP2(t, answers), serveHTTP2(t, answers)
+	client := vendor.Client()
+	client.Transport.(*http.Transport).DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
+		request, _ := http.NewRequestWithContext(ctx, http.MethodGet, tunnel.URL, nil)
+		response, err := tunnel.Client().Do(request)
+		if err != nil {
+			return nil, err
+		}
+		response.Body.Close()
+		return new(net.Dialer).DialContext(ctx, network, address)
+	}
+	request, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, vendor.URL, nil)
+	response, err := SendHTTP(client, request)
+	if err != nil {
+		t.Fatal(err)
+	}
+	response.Body.Close()
 }

@@ -102,7 +102,7 @@ func (t Transport) try(request *http.Request, body io.ReadCloser, way *route) re
 	_, plain := way.base.(*http.Transport)
 	// HTTP/2 cannot be kept from starting to repeat a request without a body, but does so only if it was not processed.
 	stopRepetition := func() {
-		if plain && usesHTTP2.Load() && written.Load() > 0 {
+		if plain && usesHTTP2.Load() && guard.unanswered.Load() > 0 {
 			guard.cancel(errUnprocessed)
 		}
 	}
