@@ -3,6 +3,8 @@ package sink
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"maps"
 	"slices"
 	"strconv"
@@ -191,9 +193,5 @@ func (f *foreignFields) addTo(text json.RawMessage) (_ json.RawMessage, err erro
 
 // joinJSON writes a list or an object without changing the texts in it.
 func joinJSON[T []json.RawMessage | map[string]json.RawMessage](parts T) (json.RawMessage, error) {
-	var text bytes.Buffer
-	encoder := json.NewEncoder(&text)
-	encoder.SetEscapeHTML(false)
-	err := encoder.Encode(parts)
-	return bytes.TrimSpace(text.Bytes()), err
+	return jsonv2.Marshal(parts, json.DefaultOptionsV1(), jsontext.EscapeForHTML(false), jsontext.EscapeForJS(false))
 }
