@@ -260,7 +260,7 @@ linters:
       - {path: '^persistence/internal/', linters: [staticcheck], text: 'SA1019: .*s2\.Encode'}
       - {path: '^internal/services/backup/', linters: [staticcheck], text: 'SA1019: .*X25519'}
       # If the terminal is closed, there is nowhere to report the error.
-      - {path: '^(cmd|internal/tools/bulk|test/compat)/', linters: [errcheck], source: 'fmt\.Fprint'}
+      - {path: '^(cmd|internal/tools/bulk)/', linters: [errcheck], source: 'fmt\.Fprint'}
 formatters:
   enable: [gofumpt, goimports]
   settings:

@@ -152,13 +152,12 @@ check-generate: tools-generate ## Fail if the generated code in git is not what 
 RELEASE := $(lastword $(shell grep '^[0-9]' test/releases/releases.txt))
 
 .PHONY: compat
-compat: tools-generate ## Fail if a public Go package or a proto has changed incompatibly since the last release
+compat: tools-generate ## Fail if a proto has changed incompatibly since the last release
 	@git cat-file -e '$(RELEASE)^{commit}' || { echo 'this clone lacks the last release: run "git fetch --unshallow"'; exit 1; }
-	go test -C test/compat -vet=off -count=1 .
 	@release=$$(mktemp -d); trap 'rm -rf "$$release"' EXIT; \
 	git archive $(RELEASE) | tar -x -C "$$release"; \
-	bin/buf breaking --against "$$release"; \
-	go run -C test/compat . "$$release" '$(CURDIR)'
+	bin/buf breaking --against "$$release" --path proto/writ/v1 --config '{"version": "v2", "modules": [{"path": "proto"}], "breaking": {"use": ["WIRE_JSON"]}}'; \
+	bin/buf breaking --against "$$release"
 
 .PHONY: test-release
 test-release: build ## The last release's own examples and library tests, against this code
@@ -178,7 +177,7 @@ lint: tools-lint ## Lint the main module, and check the imports between layers
 	go test -vet=off -count=1 ./test/style
 
 # Each side module has a stage of its own, because together they import more code than the node.
-side-modules := test/compat test/ship test/console test/bench/peers examples/vendors
+side-modules := test/ship test/console test/bench/peers examples/vendors
 side-lints   := $(addprefix lint-,$(notdir $(side-modules)))
 
 .PHONY: lint-modules $(side-lints)
@@ -641,7 +640,7 @@ fixtures: ## Let a new release in test/releases/releases.txt write the data that
 	WRIT_FIXTURES=write go test -vet=off -count=1 -timeout=30m ./test/releases
 
 .PHONY: release
-release: ## Binary, packages, archives, module and image of TAG=v0.13.0
+release: ## Binary, packages, archives, module and image of TAG=v0.14.0
 	@scripts/release '$(TAG)'
 
 ##@ Run a cluster

@@ -1,4 +1,4 @@
 package worker
 
 // libraryVersion tells operators which version of this package a worker was built with.
-const libraryVersion = "0.13.0"
+const libraryVersion = "0.14.0"

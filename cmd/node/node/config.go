@@ -20,7 +20,7 @@ import (
 )
 
 // Version is the version of this program.
-const Version = "0.13.0"
+const Version = "0.14.0"
 
 // Config describes one node. The zero value of an optional field means its
 // default.

@@ -1,2 +1,2 @@
 /** The version of this copy of the library. */
-export const VERSION = "0.13.0";
+export const VERSION = "0.14.0";
