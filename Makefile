@@ -28,6 +28,8 @@ export GOFLAGS := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
 export AWS_EC2_METADATA_DISABLED := true
 # A plain "go test ./..." leaves out the long suites. Here, each target chooses its packages.
 export WRIT_SUITES := 1
+# Tests and scripts get python3 and its packages from the environment that "make tools-python" installs.
+export PATH := $(CURDIR)/bin/python/bin:$(PATH)
 # The compiler and the linter need less CPU time if they collect garbage less often. This is not exported, so that
 # the nodes of the slow tests collect it as in production.
 rare-gc := GOGC=400
@@ -75,7 +77,7 @@ help: ## Show this list
 	  }' $(MAKEFILE_LIST)
 
 .PHONY: tools
-tools: tools-generate tools-lint tools-test ## Install the pinned tools into ./bin
+tools: tools-generate tools-lint tools-python tools-test ## Install the pinned tools into ./bin
 
 .PHONY: tools-generate
 tools-generate:
@@ -85,9 +87,20 @@ tools-generate:
 tools-lint:
 	@scripts/install-tool golangci-lint
 
+# Without micromamba, the python3 on the path is used, and the tests that need its packages are skipped.
+.PHONY: tools-python
+tools-python:
+	@if command -v micromamba >/dev/null; then scripts/install-tool python; fi
+
+.PHONY: lock-python
+lock-python: ## Pin the current releases of the Python packages in scripts/python/requirements.in
+	@scripts/install-tool uv
+	bin/uv pip compile --quiet --upgrade --universal --no-annotate --python-version $$(<.python-version) \
+	  --custom-compile-command 'make $@' scripts/python/requirements.in -o scripts/python/requirements.txt
+
 .PHONY: tools-libraries
-tools-libraries:
-	@if command -v micromamba >/dev/null && command -v npm >/dev/null; then scripts/install-tool python-oldest python-newest python-openapi node-newest npm-tests; fi
+tools-libraries: tools-python
+	@if command -v micromamba >/dev/null && command -v npm >/dev/null; then scripts/install-tool node-newest npm-tests; fi
 
 .PHONY: tools-test
 tools-test:
@@ -130,11 +143,11 @@ snippets: ## Copy the code of the manual's snippets from their sources
 	WRIT_REFERENCE=write go test -vet=off -count=1 -run '^TestSnippetsMatch' ./test/pages
 
 .PHONY: docs
-docs: ## Build the manual as a site with search, dist/site/index.html; a broken link fails
+docs: tools-python ## Build the manual as a site with search, dist/site/index.html; a broken link fails
 	@if command -v mkdocs >/dev/null && command -v dot >/dev/null; then \
 	  scripts/docs/build.py . dist/site; echo 'Open file://$(CURDIR)/dist/site/index.html'; \
 	else \
-	  echo "$(if $(CI),SKIP )docs: install Debian's packages mkdocs, mkdocs-material, python3-pymdownx and graphviz"; [ -n '$(CI)' ]; \
+	  echo "$(if $(CI),SKIP )docs: install micromamba and graphviz"; [ -n '$(CI)' ]; \
 	fi
 
 .PHONY: check-generate
@@ -164,8 +177,9 @@ test-release: build ## The last release's own examples and library tests, agains
 	@scripts/test-release $(RELEASE) dist/writ
 
 .PHONY: fmt
-fmt: tools-lint ## Format the Go code
+fmt: tools-lint tools-python ## Format the Go and Python code
 	bin/golangci-lint fmt
+	@if command -v ruff >/dev/null; then ruff format --quiet --no-cache; fi
 
 # The linter's cache holds absolute paths, so clones cannot share it.
 export GOLANGCI_LINT_CACHE := $(CURDIR)/bin/.lint-cache
@@ -229,7 +243,7 @@ test-typescript: build ## The TypeScript library, template and examples with the
 
 .PHONY: test-ecosystem
 test-ecosystem: build tools-libraries ## The libraries with vendors' clients, Bun, Deno, Jest, webpack, FastAPI and package managers
-	@scripts/install-tool python-ecosystem npm-ecosystem tsc-newest bun deno pnpm uv
+	@scripts/install-tool npm-ecosystem tsc-newest bun deno pnpm uv
 	@scripts/test-ecosystem dist/writ
 
 .PHONY: test-next
@@ -241,7 +255,7 @@ test-peers: ## The tests of the benchmark program
 	$(rare-gc) go test -C test/bench/peers -v -vet=off -count=1 ./... | $(results)
 
 .PHONY: test-full
-test-full: build tools-test tools-interop ## The quick and the slow tests in one run
+test-full: build tools-test tools-interop tools-python ## The quick and the slow tests in one run
 	@$(gotestsum) -- $(test-flags) $(test-packages)
 
 # $(call run-found,packages at once,flags) runs the tests that test/helpers/longtests has printed.
@@ -340,7 +354,7 @@ console: ## The console, and the site of "make docs", in chromium; CONSOLE_PICTU
 	WRIT_NODE='$(CURDIR)/dist/consolenode' go test -C test/console -v -vet=off -count=1 -timeout=15m . | $(results)
 
 .PHONY: pages
-pages: build ## Run the manual's commands and check its links; PAGE=upgrade for one page
+pages: build tools-python ## Run the manual's commands and check its links; PAGE=upgrade for one page
 	$(with-docker) env WRIT_NODE='$(CURDIR)/dist/writ' go test -v -vet=off -count=1 -parallel=8 -timeout=20m -run '$(if $(PAGE),^TestPages$$/^$(PAGE)$$)' ./test/pages | $(results)
 
 .PHONY: chart
@@ -349,11 +363,11 @@ chart: tools-helm ## What the Helm chart renders
 
 .PHONY: projects
 projects: build ## New projects as a teammate installs them, on the runtimes that they ship with, and "writ dev" in a terminal
-	@scripts/install-tool python-template node-template python-newest
+	@scripts/install-tool python node-template
 	WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/ship -v -vet=off -count=1 -timeout=30m -run '^Test(Project|Dev)' . | $(results)
 
 .PHONY: ship
-ship: build tools-helm ## The Helm chart, the systemd unit, packages and released modules
+ship: build tools-helm tools-python ## The Helm chart, the systemd unit, packages and released modules
 	@scripts/install-tool grpcurl
 	go mod download -C test/ship
 	$(with-docker) env WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/ship -v -vet=off -count=1 -parallel=4 -timeout=30m -skip '^Test(Kubernetes(SignOn)?$$|Machines|Project|Dev)' . | $(results)
@@ -483,13 +497,13 @@ endef
 
 .PHONY: peers-programs
 peers-programs: build
-	@scripts/install-tool python-template node-template tsc-newest
+	@scripts/install-tool python node-template tsc-newest
 	$(call saga-workers,.,dist/sagas)
 	go build -C test/bench/peers -mod=mod -o '$(CURDIR)/dist/peers' .
 
 .PHONY: peers-restate
 peers-restate: peers-programs ## The order in Go, Python and TypeScript workers in turns with Restate, on a quiet machine; needs root
-	@scripts/install-tool restate-server python-restate npm-restate
+	@scripts/install-tool restate-server npm-restate
 	@dist/peers -restate $(PEERS)
 
 .PHONY: peers-versions
@@ -570,9 +584,9 @@ ci-rest: tools build ## "make ci" without "make test", after that has just run
 	@CI=1 scripts/stages 2 $(ci-stages)
 
 .PHONY: ci-tests ci-faults ci-checks
-ci-tests: tools-test build ## A third of "make ci": the quick and the slow tests
+ci-tests: tools-test tools-python build ## A third of "make ci": the quick and the slow tests
 	@CI=1 scripts/stages 2 +test +test-rest +test-slow
-ci-faults: tools-test build ## A third of "make ci": the fault tests, and those of other versions
+ci-faults: tools-test tools-python build ## A third of "make ci": the fault tests, and those of other versions
 	@CI=1 scripts/stages 2 $(mixed-stages)
 ci-checks: tools build ## A third of "make ci": linters, the manual, projects, the console and the race detector
 	@CI=1 scripts/stages 2 $(static-stages) $(final-stages)
@@ -606,7 +620,7 @@ nightly-stages = $(if $(STAGES),$(filter $(foreach s,$(STAGES),$(s) +$(s) -$(s))
 nightly-typos  = $(filter-out $(nightly-names),$(STAGES))
 
 .PHONY: nightly
-nightly: $(if $(filter +chaos-beside faults long,$(nightly-stages)),tools-servers) build ## Full-size runs, new seeds, fuzzing and timing; STAGES='sim fuzz' runs only those stages
+nightly: $(if $(filter +chaos-beside faults long,$(nightly-stages)),tools-servers) tools-python build ## Full-size runs, new seeds, fuzzing and timing; STAGES='sim fuzz' runs only those stages
 	$(if $(nightly-typos),$(error no nightly stage $(nightly-typos); the stages are: $(nightly-names)))
 	@first=$$(date +%s); seeds=$$first-$$((first + $(nightly-seeds) - 1)); \
 	echo "night $(NIGHT) of 7: 500 seeds of the simulation from $$first, and the seeds $$seeds of the combined test"; \
@@ -630,7 +644,7 @@ platform = $(shell go env GOOS)_$(shell go env GOARCH)
 packaged = $(if $(filter $(shell go env GOHOSTOS)_$(shell go env GOHOSTARCH),$(platform)),dist/writ,dist/$(platform)/writ$(shell go env GOEXE))
 
 .PHONY: package
-package: ## A Debian package, an archive, and wheels and npm archives with and without the binary, of the working tree, in dist/
+package: tools-python ## A Debian package, an archive, and wheels and npm archives with and without the binary, of the working tree, in dist/
 	$(if $(filter dist/writ,$(packaged)),@$(MAKE) --no-print-directory build,go build -ldflags '$(ldflags)' -o $(packaged) ./cmd/node)
 	@scripts/package $(packaged) dist
 	@scripts/package-sdk dist $(packaged)
@@ -640,7 +654,7 @@ fixtures: ## Let a new release in test/releases/releases.txt write the data that
 	WRIT_FIXTURES=write go test -vet=off -count=1 -timeout=30m ./test/releases
 
 .PHONY: release
-release: ## Binary, packages, archives, module and image of TAG=v0.14.0
+release: tools-python ## Binary, packages, archives, module and image of TAG=v0.14.0
 	@scripts/release '$(TAG)'
 
 ##@ Run a cluster

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """build.py REPOSITORY SITE: builds the manual as a site that works without a network or a web server."""
 
 import json

@@ -12,7 +12,7 @@ import (
 
 // The channels of the gRPC guide hide a frozen node. The Python stubs are imported beside the library.
 func TestGRPCChannelSurvivesAFrozenNode(t *testing.T) {
-	term := newTerminal(t, "protoc", "grpc_python_plugin", "/usr/bin/python3")
+	term := newTerminal(t, "python3")
 	r := start(t, ProcessConfig{Credentials: newCredentials(t)})
 	config, err := os.ReadFile("../../deploy/grpc/service_config.json")
 	must(t, err)
@@ -24,9 +24,9 @@ func TestGRPCChannelSurvivesAFrozenNode(t *testing.T) {
 		return err
 	}
 	r.each(30, read)
-	term.run(fmt.Sprintf(`mkdir stubs; protoc -I "$TREE/proto" --python_out=stubs --grpc_out=stubs \
-		--plugin=protoc-gen-grpc="$(command -v grpc_python_plugin)" google/rpc/status.proto writ/v1/entity.proto writ/account/v1/account.proto
-PYTHONPATH="stubs:$TREE/sdk/python:$TREE/examples/python" /usr/bin/python3 - <<END
+	term.run(fmt.Sprintf(`mkdir stubs; python3 -m grpc_tools.protoc -I "$TREE/proto" --python_out=stubs --grpc_python_out=stubs \
+		google/rpc/status.proto writ/v1/entity.proto writ/account/v1/account.proto
+PYTHONPATH="stubs:$TREE/sdk/python:$TREE/examples/python" python3 - <<END
 import os, signal
 from writ import Client
 from deposit import connect_with_tls, deposit

@@ -49,7 +49,7 @@ func needCompose(t *testing.T) {
 	if testing.Short() {
 		t.Skip("SKIP: slow, and needs Docker")
 	}
-	if exec.CommandContext(t.Context(), "sh", "-c", "docker info && command -v docker-compose tsc node /usr/bin/python3").Run() != nil {
+	if exec.CommandContext(t.Context(), "sh", "-c", "docker info && command -v docker-compose tsc node python3").Run() != nil {
 		t.Skip("SKIP: needs Docker, docker-compose, Python, Node.js and tsc")
 	}
 }

@@ -38,9 +38,9 @@ func TestMain(m *testing.M) {
 // the address of haproxy. The last release's library has deployed its app, and runs a client and a worker too.
 func webServers(t *testing.T, dir string) {
 	t.Helper()
-	const python = "/usr/bin/python3"
+	const python = "python3"
 	if _, err := exec.LookPath("haproxy"); err != nil || exec.CommandContext(t.Context(), python, "-c", "import gunicorn, uvicorn").Run() != nil {
-		t.Skip("SKIP: needs haproxy, python3-gunicorn and python3-uvicorn")
+		t.Skip("SKIP: needs haproxy, gunicorn and uvicorn")
 	}
 	credentials := secured.New(t, secured.Options{Kinds: []string{"box", "processor", "vendor", "hooks"}})
 	cluster := credentials.Start(t, 2, func() []entity.Definer { return nil }, func(c *node.Config) { c.Web.API = "on" })

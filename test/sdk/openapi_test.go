@@ -22,7 +22,7 @@ func TestOpenAPI(t *testing.T) {
 		t.Skip("SKIP: needs Python")
 	}
 	t.Parallel()
-	python := tool(t, "python-openapi/bin/python")
+	python := tool(t, "python/bin/python")
 	kinds := func() []entity.Definer {
 		k := entity.NewKind[*durationpb.Duration]("meter")
 		entity.Handle(k, func(_ *entity.Context, s, _ *durationpb.Duration) (*durationpb.Duration, error) { return s, nil })

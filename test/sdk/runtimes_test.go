@@ -40,8 +40,7 @@ func TestRuntimes(t *testing.T) {
 		ln -s "$1"/* "$0/node_modules"`, dir, packages}})
 	const python, javaScript = "pydantic models versions writes partial sagas", "schemas models versions writes"
 	for _, r := range []struct{ program, extension, tests string }{
-		{"python-oldest/bin/python", ".py", python},
-		{"python-newest/bin/python", ".py", python},
+		{"python/bin/python", ".py", python},
 		{"node18", ".mjs", javaScript},
 		{"node-newest", ".mjs", javaScript},
 	} {

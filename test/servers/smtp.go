@@ -41,8 +41,8 @@ func SMTPOffering(t T, mechanism string) *Mailbox {
 
 func startSMTP(t T, certificate, mechanisms string) *Mailbox {
 	t.Helper()
-	const install = "install the package python3-aiosmtpd"
-	python := program(t, "python3", install, "/usr/bin")
+	const install = `run "make tools-python"`
+	python := program(t, "python3", install)
 	if exec.Command(python, "-c", "import aiosmtpd").Run() != nil {
 		t.Skipf("aiosmtpd is not installed: %s", install)
 	}

@@ -22,7 +22,7 @@ func TestProjectOfATeammate(t *testing.T) {
 	packages := newShell(t)
 	packages.run(t, `"$TREE/scripts/package-sdk" . "$PROGRAM"; ls *-any.whl "writ-$("$TREE/scripts/version").tgz"`)
 	for language, c := range map[string]struct{ runtime, image, file, serverTest string }{
-		"python":     {"$TREE/bin/python-template", "python:$PYTHON_TEMPLATE_VERSION", "*linux*.whl", ".venv/bin/python -m unittest test_server"},
+		"python":     {"$TREE/bin/python/bin/python", "python:$(<.python-version)", "*linux*.whl", ".venv/bin/python -m unittest test_server"},
 		"typescript": {"$TREE/bin/node-template", "node:$NODE_TEMPLATE_VERSION", "*linux*.tgz", "node server.test.mjs"},
 		"go":         {runtime: "$(go env GOROOT)/bin/go"},
 	} {
@@ -85,7 +85,7 @@ func runDev(worker string) string {
 }
 
 func TestProjectGetsFixesByAnUpdate(t *testing.T) {
-	const withdraw = `PYTHONPATH=. "$TREE/bin/python-newest/bin/python" "$TREE/test/ship/testdata/withdrawal.py"`
+	const withdraw = `PYTHONPATH=. "$TREE/bin/python/bin/python" "$TREE/test/ship/testdata/withdrawal.py"`
 	sh := oldProject(t, "0.9.0", "python")
 	sh.run(t, withdraw, "executed")
 	sh.run(t, runDev("python3 worker.py"), "writ new --update", "unknown")

@@ -47,19 +47,17 @@ func goGuide(t *testing.T, address string, authority certs.Pair) {
 
 func pythonGuide(t *testing.T, address string, authority certs.Pair) {
 	t.Helper()
-	const python = "/usr/bin/python3"
-	plugin, err := exec.LookPath("grpc_python_plugin")
-	if err != nil || exec.CommandContext(t.Context(), python, "-c", "import grpc").Run() != nil {
-		t.Skip("it needs the packages protobuf-compiler-grpc and python3-grpcio")
+	if exec.CommandContext(t.Context(), "python3", "-c", "import grpc_tools").Run() != nil {
+		t.Skip(`grpcio-tools is not installed: run "make tools-python"`)
 	}
 	stubs := t.TempDir()
 	must(t, os.WriteFile(filepath.Join(stubs, "ca.crt"), []byte(authority.Cert), 0o600))
 	for _, args := range [][]string{
 		{
-			"protoc", "-I../../../proto", "--python_out=" + stubs, "--grpc_out=" + stubs, "--plugin=protoc-gen-grpc=" + plugin,
+			"python3", "-m", "grpc_tools.protoc", "-I../../../proto", "--python_out=" + stubs, "--grpc_python_out=" + stubs,
 			"google/rpc/status.proto", "writ/v1/entity.proto", "writ/account/v1/account.proto",
 		},
-		{python, "-B", "-c", `import sys
+		{"python3", "-B", "-c", `import sys
 from deposit import *
 entities = connect_with_tls(f"ipv4:{sys.argv[1]},{sys.argv[1]}", "host1", open(sys.argv[2], "rb").read(), "secret")
 request = entity_pb2.SubmitRequest(entity={"kind": "account", "id": "a"}, idempotency_key="k")

@@ -45,8 +45,8 @@ func typeScript() language {
 }
 
 func python() language {
-	const granian = "bin/python-restate/bin/python -B -m granian shop:app --interface asginl --http 2 --no-ws --loop uvloop --log-level error --host 127.0.0.1 --port"
-	return language{"Python", []string{"bin/python-template", "-B"}, "examples/sagas/python/order.py", strings.Fields(granian), 1.3}
+	const granian = "bin/python/bin/python -B -m granian shop:app --interface asginl --http 2 --no-ws --loop uvloop --log-level error --host 127.0.0.1 --port"
+	return language{"Python", []string{"bin/python/bin/python", "-B"}, "examples/sagas/python/order.py", strings.Fields(granian), 1.3}
 }
 
 func restateRows() (rows []row) {
