@@ -179,7 +179,7 @@ test-release: build ## The last release's own examples and library tests, agains
 .PHONY: fmt
 fmt: tools-lint tools-python ## Format the Go and Python code
 	bin/golangci-lint fmt
-	@if command -v ruff >/dev/null; then ruff format --quiet --no-cache; fi
+	@if command -v ruff >/dev/null; then ruff format --quiet --no-cache --config ruff.toml; fi
 
 # The linter's cache holds absolute paths, so clones cannot share it.
 export GOLANGCI_LINT_CACHE := $(CURDIR)/bin/.lint-cache

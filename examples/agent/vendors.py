@@ -17,7 +17,7 @@ class Message:
     """The tool to which the model passes the text, or "" if the text is its answer."""
 
 
-def stream_model(messages: list[Message]) -> Generator[Message, None, None]:
+def stream_model(messages: list[Message]) -> Generator[Message]:
     """Yields the next message in pieces. It searches, mails the result if the user asks for that, and answers."""
     start = max(i for i, message in enumerate(messages) if message.role == "user")
     question = messages[start].text

@@ -39,6 +39,8 @@ def connect_with_tls(target: str, host: str, ca: bytes, token: str) -> entity_pb
     options = [*OPTIONS, ("grpc.default_authority", host)]
     channel = grpc.secure_channel(target, grpc.composite_channel_credentials(tls, bearer), options)
     return entity_pb2_grpc.EntityServiceStub(channel)
+
+
 # [END channel]
 
 
@@ -54,6 +56,8 @@ def deposit(entities: entity_pb2_grpc.EntityServiceStub, order: str, issued_at: 
     balance = account_pb2.Balance()
     response.reply.Unpack(balance)
     print("replayed:" if response.replayed else "executed:", balance.amount_minor, balance.currency)
+
+
 # [END submit]
 
 

@@ -92,7 +92,15 @@ def attempt(request):
 if __name__ == "__main__":
     if len(sys.argv) < 4:
         sys.exit(__doc__)
-    outcome = submit(sys.argv[3:], "account", "alice", "Deposit", {"amount_minor": 500, "currency": "EUR"},
-                     key=sys.argv[1], issued_at=sys.argv[2], token=os.environ.get("WRIT_TOKEN"))
+    outcome = submit(
+        sys.argv[3:],
+        "account",
+        "alice",
+        "Deposit",
+        {"amount_minor": 500, "currency": "EUR"},
+        key=sys.argv[1],
+        issued_at=sys.argv[2],
+        token=os.environ.get("WRIT_TOKEN"),
+    )
     print(json.dumps(outcome))
     sys.exit(outcome["executed"] != "yes")

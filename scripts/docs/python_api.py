@@ -42,6 +42,8 @@ def docstring(name: str, node: ast.ClassDef | Function) -> str:
 def signature(node: Function, name: str) -> str:
     arguments = re.sub(r"^self(, )?", "", ast.unparse(node.args))
     result = f" -> {ast.unparse(node.returns).strip(chr(39))}" if node.returns and node.name != "__init__" else ""
+    if node.type_params:
+        name += f"[{', '.join(map(ast.unparse, node.type_params))}]"
     if len(name + arguments + result) > 84:
         arguments = "\n    " + re.sub(r", (?=\*|\w+:)", ",\n    ", arguments) + ",\n"
     prefix = "async " if isinstance(node, ast.AsyncFunctionDef) else ""

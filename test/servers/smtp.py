@@ -58,9 +58,15 @@ async def main():
         tls.load_cert_chain(certificate)
 
     def session():
-        return SMTP(Mailbox(), hostname="localhost", tls_context=tls,
-                    auth_exclude_mechanism={"PLAIN", "LOGIN", "XOAUTH2"} - set(mechanisms.split(",")),
-                    authenticator=log_in, auth_required=True, auth_require_tls=bool(tls))
+        return SMTP(
+            Mailbox(),
+            hostname="localhost",
+            tls_context=tls,
+            auth_exclude_mechanism={"PLAIN", "LOGIN", "XOAUTH2"} - set(mechanisms.split(",")),
+            authenticator=log_in,
+            auth_required=True,
+            auth_require_tls=bool(tls),
+        )
 
     server = await asyncio.get_running_loop().create_server(session, "127.0.0.1", int(port))
     print("mailbox is open", flush=True)

@@ -1,7 +1,7 @@
 """Uses the guides' kinds on the cluster of "writ dev", and prints the results."""
 
 import uuid
-from datetime import datetime, timezone
+from datetime import datetime, UTC
 
 import writ
 from carts import Add, ListWishes, Wish, add, list_wishes, members, wish
@@ -16,7 +16,7 @@ print("items:", cart.items)
 # [END call]
 
 # [START errors]
-key, issued_at = uuid.uuid4(), datetime.now(timezone.utc)  # store both before the first attempt
+key, issued_at = uuid.uuid4(), datetime.now(UTC)  # store both before the first attempt
 
 try:
     client.call(add, "c1", Add(count=500), key=key, issued_at=issued_at)

@@ -28,6 +28,6 @@ def send(call: writ.SinkCall, mail: Mail) -> Receipt:
         raise writ.Reject("MAIL_REJECTED")
     except ses.exceptions.TooManyRequestsException:
         raise writ.NotYet(timedelta(seconds=2), "RATE_LIMIT")
-    except (EndpointConnectionError, ConnectTimeoutError):
+    except EndpointConnectionError, ConnectTimeoutError:
         raise writ.NoConnection("Amazon SES")
     # [END recipe]

@@ -1,7 +1,6 @@
 """Tests declared types without a node."""
 
 import json
-import sys
 import unittest
 from dataclasses import dataclass, make_dataclass
 from datetime import date
@@ -31,7 +30,6 @@ class Types(unittest.TestCase):
             (first,), (second,) = (vars(writ.unmarshal(cls, b"")).values() for _ in range(2))
             self.assertIsNot(first, second)
 
-    @unittest.skipIf(sys.version_info < (3, 11), "Python 3.10 reads fewer dates")
     def test_spellings_are_read_as_on_a_node(self):
         spellings = json.loads((Path(__file__).parents[2] / "testdata/spellings.json").read_bytes())
         for cls in Decimal, UUID, date:

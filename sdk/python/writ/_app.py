@@ -10,7 +10,7 @@ import traceback
 from collections.abc import Callable, Sequence
 from datetime import timedelta
 from pathlib import Path
-from typing import TypeVar, cast
+from typing import cast
 
 from . import _protocol as wire
 from ._canonical import canonical_entries, sorted_entries
@@ -40,9 +40,6 @@ from ._steps import ForeignCommand, ForeignQuery
 from ._tls import TlsFiles
 from ._token import TokenSource
 from ._worker import Worker
-
-S = TypeVar("S")
-R = TypeVar("R")
 
 # A task's remaining steps are left to the node once its states add up to this, or after this many seconds.
 _MAX_TASK_BYTES = 1 << 20
@@ -80,7 +77,7 @@ class App:
         self._messages: set[type] = set()
         self._names: set[str] = set()  # the messages of the latest manifest
 
-    def kind(
+    def kind[S](
         self,
         name: str,
         state: type[S],
@@ -106,18 +103,18 @@ class App:
         self._kinds[name] = cast(Kind[object], kind)
         return kind
 
-    def message(self, cls: type[S]) -> type[S]:
+    def message[S](self, cls: type[S]) -> type[S]:
         """Declares a message that no handler names, such as an event for a kind of another app."""
         self._messages.add(cls)
         if self._apply_validators:
             READ_AS_STORED.add(cls)
         return cls
 
-    def foreign_command(self, kind: str, message: type[S], reply: type[R]) -> ForeignCommand[S, R]:
+    def foreign_command[S, R](self, kind: str, message: type[S], reply: type[R]) -> ForeignCommand[S, R]:
         """Declares a command of a kind outside this app, for sagas and requesters. Name the kind in emits_to."""
         return ForeignCommand(kind, self.message(message), self.message(reply), self.name)
 
-    def foreign_query(self, kind: str, message: type[S], reply: type[R]) -> ForeignQuery[S, R]:
+    def foreign_query[S, R](self, kind: str, message: type[S], reply: type[R]) -> ForeignQuery[S, R]:
         """Declares a query of a kind outside this app, for sagas. Name the kind in emits_to."""
         return ForeignQuery(kind, self.message(message), self.message(reply), self.name)
 
@@ -195,7 +192,7 @@ class App:
             return False
         try:
             Path(os.environ["WRIT_MANIFEST_FILE"]).write_text(self.manifest() + "\n")
-        except (KeyError, OSError):  # writ is of version 0.4.0, or outside this container
+        except KeyError, OSError:  # writ is of version 0.4.0, or outside this container
             print(self.manifest(), flush=True)
         return True
 

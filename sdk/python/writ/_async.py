@@ -6,7 +6,6 @@ import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import closing
 from datetime import datetime
-from typing import TypeVar
 from uuid import UUID
 
 from . import _dial as dial
@@ -18,11 +17,6 @@ from ._retry import MAX_SILENCE, Call, Cluster, Request, Response, TransportErro
 from ._streams import Connection, Pools, within
 from ._tls import TlsFiles
 from ._token import TokenSource
-
-S = TypeVar("S")
-C = TypeVar("C")
-T = TypeVar("T")
-U = TypeVar("U")
 
 
 class AsyncClient:
@@ -47,7 +41,7 @@ class AsyncClient:
         self._timeout = timeout
         self._pools = Pools()
 
-    async def __aenter__(self) -> "AsyncClient":
+    async def __aenter__(self) -> AsyncClient:
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -72,7 +66,7 @@ class AsyncClient:
         """Sends a command until its outcome is known. See Client.submit."""
         return await self._run(requests.submit(kind, id, command, fields, key, issued_at, if_version), timeout)
 
-    async def call(
+    async def call[S, C, T](
         self,
         command: Command[S, C, T],
         id: str,
@@ -90,23 +84,23 @@ class AsyncClient:
         )
         return await self._run_as(request, lambda outcome: command.kind._decode(command.reply, outcome.reply), timeout)
 
-    async def ask(self, query: Query[S, C, T], id: str, message: C, *, stale: bool = False) -> T:
+    async def ask[S, C, T](self, query: Query[S, C, T], id: str, message: C, *, stale: bool = False) -> T:
         """Runs a query that an App declares, and returns its typed reply."""
         request = requests.query(query.kind.name, id, requests.name_of(message.__class__), None, None, stale)
         return await self._run_as(
             requests.typed(request, message), lambda reply: query.kind._decode(query.reply, reply.value)
         )
 
-    async def get(self, kind: Kind[S], id: str, *, stale: bool = False) -> S:
+    async def get[S](self, kind: Kind[S], id: str, *, stale: bool = False) -> S:
         """Returns the typed state of an entity whose kind an App declares."""
         return (await self.get_versioned(kind, id, stale=stale))[0]
 
-    async def get_versioned(self, kind: Kind[S], id: str, *, stale: bool = False) -> tuple[S, int]:
+    async def get_versioned[S](self, kind: Kind[S], id: str, *, stale: bool = False) -> tuple[S, int]:
         """Is like get, and also returns the version, for if_version."""
         request = requests.typed(requests.read(kind.name, id, None, stale))
         return await self._run_as(request, lambda reply: (kind._decode(kind.state, reply.value), reply.version))
 
-    async def states(self, kind: Kind[S], where: Selection = Selection()) -> AsyncIterator[tuple[str, S]]:
+    async def states[S](self, kind: Kind[S], where: Selection = Selection()) -> AsyncIterator[tuple[str, S]]:
         """Is like list for a kind that an App declares, and yields each entity's id and typed state."""
         token = None
         while token != "":
@@ -115,12 +109,12 @@ class AsyncClient:
             for pair in found:
                 yield pair
 
-    async def journal(self, kind: Kind[S], id: str, journal: Journal[T]) -> AsyncIterator[T]:
+    async def journal[S, T](self, kind: Kind[S], id: str, journal: Journal[T]) -> AsyncIterator[T]:
         """Yields the events in an entity's journal, oldest first."""
         async for entry in self.journal_entries(kind, id, journal):
             yield entry.event
 
-    async def journal_entries(
+    async def journal_entries[S, T](
         self,
         kind: Kind[S],
         id: str,
@@ -145,7 +139,7 @@ class AsyncClient:
                 return
             cursor = page.cursor
 
-    async def journal_page(
+    async def journal_page[S, T](
         self,
         kind: Kind[S],
         id: str,
@@ -204,7 +198,7 @@ class AsyncClient:
 
     async def watch(
         self, kind: str, id: str | None = None, *, cursor: str | None = None, existing: bool = False
-    ) -> AsyncGenerator[Changes, None]:
+    ) -> AsyncGenerator[Changes]:
         """Yields the changes to a kind or to one entity. See Client.watch."""
         watch = requests.Watch(self._cluster, kind, id, cursor, existing, self._timeout)
         openings: dial.Openings[Connection] = dial.Openings()
@@ -224,10 +218,10 @@ class AsyncClient:
                     pauses = watch.call.failed(error)
                 await _sleep(pauses)
 
-    async def _run(self, request: Request[T], timeout: float | None = None) -> T:
+    async def _run[T](self, request: Request[T], timeout: float | None = None) -> T:
         return await self._run_as(request, lambda result: result, timeout)
 
-    async def _run_as(self, request: Request[T], convert: Callable[[T], U], timeout: float | None = None) -> U:
+    async def _run_as[T, U](self, request: Request[T], convert: Callable[[T], U], timeout: float | None = None) -> U:
         call = Call(self._cluster, request, self._timeout if timeout is None else timeout)
         openings: dial.Openings[Connection] = dial.Openings()
         with closing(openings):
@@ -242,7 +236,7 @@ class AsyncClient:
                     return call.decode(convert, result[0])
                 await _sleep(call.refused(response))
 
-    async def _attempt(self, call: Call[T], openings: dial.Openings[Connection]) -> Response:
+    async def _attempt[T](self, call: Call[T], openings: dial.Openings[Connection]) -> Response:
         node, limit = call.begin()
         pool, connection = await self._pools.of_running_loop(), None
         try:

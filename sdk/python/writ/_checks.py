@@ -2,19 +2,16 @@
 
 import re
 from collections.abc import Collection
-from typing import TypeVar
 
 from . import _protocol as wire
 from ._context import Code
 from ._cron import check_calendar
 from ._kind import Kind
 
-S = TypeVar("S")
-
 _DAY = 24 * 3600 * 10**6
 
 
-def check_result(
+def check_result[S](
     result: wire.Result, role: str, kind: Kind[S], messages: Collection[str], destinations: Collection[str]
 ) -> None:
     """Raises ValueError for a result that every node refuses, whatever its limits are."""

@@ -13,9 +13,8 @@ import typing
 from collections.abc import Callable, Container, Iterator, Mapping
 from datetime import date, datetime
 from types import MemberDescriptorType
-from typing import Annotated, NamedTuple, TypeVar, cast
+from typing import Annotated, NamedTuple, cast
 
-T = TypeVar("T")
 Default = Callable[[], object]
 _Path = list[str | int]
 _Schema = Mapping[str, object]
@@ -47,8 +46,7 @@ def is_record(cls: object) -> bool:
 
 def is_pydantic(cls: type) -> bool:
     """Reports whether pydantic validates what a class's constructor gets."""
-    declaring = _declaring(cls)
-    return is_model(cls) or "__pydantic_validator__" in vars(declaring) or hasattr(cls, "__pydantic_model__")
+    return is_model(cls) or "__pydantic_validator__" in vars(_declaring(cls))
 
 
 def is_frozen(cls: type) -> bool:
@@ -76,6 +74,14 @@ def _package(cls: type) -> str:
 
 def is_field_info(value: object) -> bool:
     return any(base.__name__ == "FieldInfo" and _package(base) == "pydantic" for base in type(value).__mro__)
+
+
+def first_problem(error: Exception) -> tuple[tuple[str | int, ...], str]:
+    """Returns the path and the message of the first problem that pydantic reports, or the text of another error."""
+    if _package(type(error)) != "pydantic_core" or not hasattr(error, "errors"):
+        return (), str(error)
+    first = error.errors()[0]
+    return first["loc"], first["msg"]
 
 
 def resolve(hint: object, owner: type) -> object:
@@ -171,7 +177,7 @@ def names(cls: type) -> list[str]:
     return list(getattr(cls, "model_fields")) if is_model(cls) else [f.name for f in dataclasses.fields(cls)]
 
 
-def build(cls: type[T], values: dict[str, object]) -> T:
+def build[T](cls: type[T], values: dict[str, object]) -> T:
     """Returns an object with the given attributes, without running its validators or its __init__."""
     message = object.__new__(cls)
     if not hasattr(cls, "__slots__"):
@@ -198,7 +204,7 @@ def _own_copy(value: object) -> object:
     return copy.deepcopy(value) if type(value).__hash__ is None else value
 
 
-def shallow_copy(message: T) -> T:
+def shallow_copy[T](message: T) -> T:
     """Is like copy.copy, but is faster, and runs none of the class's own code."""
     cls: type = type(message)
     clone = object.__new__(type(message))
@@ -218,7 +224,7 @@ def _slots(cls: type) -> list[MemberDescriptorType]:
     return [member for base in cls.__mro__ for member in vars(base).values() if type(member) is MemberDescriptorType]
 
 
-def construct(cls: type[T], values: Mapping[str, object]) -> T:
+def construct[T](cls: type[T], values: Mapping[str, object]) -> T:
     """Calls a class with values by the names of its attributes, whatever their aliases are."""
     if not is_pydantic(cls):
         return cls(**values)
@@ -229,17 +235,7 @@ def construct(cls: type[T], values: Mapping[str, object]) -> T:
 
 def initialize(message: object, values: Mapping[str, object]) -> None:
     """Is like construct, for an object that exists."""
-    cls: type = message.__class__
-    # A dataclass of pydantic 1 takes names, but then validates the attributes that have the names of the aliases.
-    former = getattr(getattr(cls, "__pydantic_model__", None), "__fields__", {})
-    aliased = {f.alias: values[name] for name, f in former.items() if name in values and f.alias not in former}
-    if aliased and getattr(cls, "__pydantic_model__").__config__.allow_population_by_field_name:
-        aliased = {}
-    for alias, value in aliased.items():
-        vars(message)[alias] = value
-    getattr(message, "__init__")(**_arguments(cls, values))
-    for alias in aliased:
-        del vars(message)[alias]
+    getattr(message, "__init__")(**cast(dict[str, object], _arguments(message.__class__, values)))
 
 
 def _arguments(cls: type, values: Mapping[str, object]) -> dict[str | int, object]:
@@ -267,8 +263,8 @@ def alias_path(cls: type, name: str) -> _Path:
 
 @functools.cache
 def _field_schemas(cls: type) -> Mapping[str, _Schema]:
-    """Returns how pydantic 2 validates each field. Only this has the generated aliases in all of its versions."""
-    if not is_pydantic(cls) or hasattr(cls, "__pydantic_model__"):
+    """Returns how pydantic validates each field. Only this has the generated aliases in all of its versions."""
+    if not is_pydantic(cls):
         return {}
     cls = _declaring(cls)
     root = sys.modules["pydantic"].TypeAdapter(cls).core_schema

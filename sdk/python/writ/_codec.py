@@ -4,8 +4,8 @@ import functools
 import math
 import struct
 from collections.abc import Iterator
-from datetime import datetime, timedelta, timezone
-from typing import NamedTuple, TypeVar, cast
+from datetime import UTC, datetime, timedelta
+from typing import Any, NamedTuple, cast
 
 from ._classes import build, is_record, keeps_extras
 from ._jsonfield import JsonField, Original, Purpose, Use, step
@@ -13,8 +13,6 @@ from ._jsonmerge import Source
 from ._jsontext import JsonError
 from ._marks import mark_of
 from ._schema import INTEGERS, Field, Type, fields
-
-T = TypeVar("T")
 
 MAX_DEPTH = 100
 
@@ -29,7 +27,7 @@ _WIRE = {
     **{name: _FIXED32 if layout.size == 4 else _FIXED64 for name, layout in _FIXED.items()},
 }
 _MASK = 2**64 - 1
-_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MAX_DURATION = 315_576_000_000
 _UNKNOWN = "_writ_unknown"
 _ORIGINALS = "_writ_originals"
@@ -106,7 +104,7 @@ def encode_attribute(cls: type, name: str, value: object) -> bytes | None:
         elif value is not None:
             variant = variant_of(cls, name, value)
             _put(out, variant.number, variant.type, value, 0)
-    except (ValueError, OverflowError, AttributeError):
+    except ValueError, OverflowError, AttributeError:
         return None
     return None if value is None and field.required else bytes(out)
 
@@ -261,24 +259,24 @@ class FieldError(ValueError):
         self.field, self.problem = field, problem
 
 
-def unmarshal(cls: type[T], data: bytes) -> T:
+def unmarshal[T](cls: type[T], data: bytes) -> T:
     """Decodes a message. Malformed data raises ValueError."""
     return cast(T, _message(cls, data, None, 0, "stored"))
 
 
-def received(cls: type[T], data: bytes) -> T:
+def received[T](cls: type[T], data: bytes) -> T:
     """Is like unmarshal for a message to a handler, whose JSON fields keep only what their types know."""
     return handed_over(cast(T, _message(cls, data, None, 0, "received")))
 
 
-def handed_over(message: T) -> T:
+def handed_over[T](message: T) -> T:
     """Notes that the running handler gets a message, whose lists and maps are then stored as they were sent."""
     if step.readings:
         step.readings.receive(message)
     return message
 
 
-def decode_input(cls: type[T], data: bytes) -> T:
+def decode_input[T](cls: type[T], data: bytes) -> T:
     """Is like received, but also refuses a number in a JSON field that its type would round."""
     return cast(T, _message(cls, data, None, 0, "input"))
 
@@ -305,6 +303,7 @@ def _message(cls: type, data: bytes, earlier: object, depth: int, use: Use) -> o
     if depth > MAX_DEPTH:
         raise ValueError(f"the message is nested more than {MAX_DEPTH} deep")
     known, zeros, mutable, json_fields = _plan(cls)
+    values: dict[str, Any]
     if earlier.__class__ is cls:
         values = {f.name: json_text(earlier, f) if f.json else getattr(earlier, f.name) for f in known.values()}
         unknown = [_unknown_fields(earlier)]
@@ -350,7 +349,7 @@ class _Plan(NamedTuple):
     """What decoding needs to know about a class."""
 
     known: dict[int, Field]
-    zeros: dict[str, object]
+    zeros: dict[str, Any]
     mutable: list[Field]  # each message needs its own zeros of these
     json: list[Field]
 

@@ -5,7 +5,7 @@ from bisect import bisect_left, insort
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import Generic, Literal, NamedTuple, NoReturn, Protocol, TypeVar
+from typing import Literal, NamedTuple, NoReturn, Protocol
 
 from . import _protocol as wire
 from ._codec import marshal_for
@@ -13,9 +13,6 @@ from ._jsonfield import Purpose, Readings
 from ._rebuilt import marshal_over, note_overwrite, unmarshal_entry
 from ._schema import full_name
 
-C = TypeVar("C")
-R = TypeVar("R")
-V = TypeVar("V")
 Deadline = datetime | timedelta
 CatchUp = Literal["once", "skip", "all"]
 
@@ -294,7 +291,7 @@ class Context:
         signal["label"] = _text("the label", label)
         self._result.setdefault("signals", []).append(signal)
 
-    def _afresh(self) -> "Context":
+    def _afresh(self) -> Context:
         """Returns the context as it was before the handler ran."""
         return Context(self._package, self._task, self._step, self._stored, self.exists, self._earlier)
 
@@ -387,7 +384,7 @@ class Context:
 
 
 @dataclass(frozen=True)
-class Table(Generic[V]):
+class Table[V]:
     """Entries that each entity keeps beside its state, ordered by the UTF-8 bytes of their keys."""
 
     name: str
@@ -426,7 +423,7 @@ class Table(Generic[V]):
 
 
 @dataclass(frozen=True)
-class Journal(Generic[V]):
+class Journal[V]:
     """A history of events that each entity keeps."""
 
     name: str
@@ -442,7 +439,7 @@ class Journal(Generic[V]):
 
 
 @dataclass(frozen=True)
-class Answer(Generic[C, R]):
+class Answer[C, R]:
     """The outcome of one request to a sink or an entity."""
 
     request: C
@@ -463,7 +460,7 @@ class Answer(Generic[C, R]):
     """True if an entity has deferred its reply and not completed it. declined is set, but it may have had an effect."""
 
 
-class Pending(Generic[C, R]):
+class Pending[C, R]:
     """A command whose reply is deferred. Only its first completion counts."""
 
     def __init__(self, c: Context, name: str, command: C, reply: type[R]) -> None:

@@ -33,7 +33,7 @@ def check_calendar(cron: str = "", zone: str = "") -> None:
 def _has_zone(zone: str) -> bool:
     try:
         zoneinfo.ZoneInfo(zone)
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         return False
     return True
 

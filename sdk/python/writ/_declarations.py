@@ -2,9 +2,6 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
-
-E = TypeVar("E", bound=type)
 
 _SKIP = "__writ_skip_revalidation__"
 
@@ -37,7 +34,7 @@ class AsJson:
         self._partial = partial
 
 
-def skip_revalidation(cls: E) -> E:
+def skip_revalidation[E: type](cls: E) -> E:
     """Decorates a class whose validators refuse their own output, so that decoding does not run them again.
 
     They then run only where Python code constructs the message. Calls over HTTP or gRPC reach the handler unchecked.
@@ -64,7 +61,7 @@ class FormerNames:
             for former in ([names] if type(names) is str else names)
         )
 
-    def __call__(self, cls: E) -> E:
+    def __call__[E: type](self, cls: E) -> E:
         _DECORATORS.setdefault(cls, []).append(self)
         return cls
 

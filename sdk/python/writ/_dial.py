@@ -18,7 +18,7 @@ from collections.abc import Callable
 from concurrent import futures
 from concurrent.futures import Future
 from contextlib import ExitStack, suppress
-from typing import Generic, NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 # The limit of a lookup or a handshake. It outlasts two name servers that are down.
 CONNECT_TIMEOUT = 15.0
@@ -32,12 +32,9 @@ _MAX_REMEMBERED = 4096
 
 
 class Closable(Protocol):
-    def close(self) -> None:
-        ...
+    def close(self) -> None: ...
 
 
-T = TypeVar("T")
-C = TypeVar("C", bound=Closable)
 Peer = tuple[str, int] | tuple[str, int, int, int] | tuple[int, bytes]
 
 
@@ -66,7 +63,7 @@ _lookups: dict[tuple[str, int], _Lookup] = {}  # the latest of each node
 _suspects: dict[Peer, float] = {}  # with the time from which each is suspect
 
 
-def _in_thread(work: Callable[[], T]) -> Future[T]:
+def _in_thread[T](work: Callable[[], T]) -> Future[T]:
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()
 
@@ -245,7 +242,7 @@ async def race_async(addresses: list[Address]) -> tuple[socket.socket, Peer]:
             _abandon(task)
 
 
-def _abandon(attempt: Future[C] | asyncio.Task[C]) -> None:
+def _abandon[C: Closable](attempt: Future[C] | asyncio.Task[C]) -> None:
     def discard(_: object) -> None:
         if not attempt.cancelled() and not attempt.exception():
             attempt.result().close()
@@ -266,7 +263,7 @@ def is_ready(sock: socket.socket, seconds: float, writing: bool = False) -> bool
 def clear_tls_errors() -> None:
     """Empties this thread's queue of OpenSSL's errors, which a handshake in the thread would do.
 
-    Python 3.13 and later can leave a broken pipe there, and then report it for every read from another connection.
+    Python can leave a broken pipe there, and then report it for every read from another connection.
     Creating an SSLObject is a way to call ERR_clear_error. See https://github.com/python/cpython/issues/148594.
     """
     _blank_context().wrap_bio(buffer := ssl.MemoryBIO(), buffer)
@@ -279,7 +276,7 @@ def _blank_context() -> ssl.SSLContext:
     return context
 
 
-class Openings(Generic[C]):
+class Openings[C: Closable]:
     """The connections that one call is opening. One that is slow continues while the call tries the next node."""
 
     def __init__(self) -> None:

@@ -13,7 +13,6 @@ from concurrent.futures import Future
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from datetime import datetime
-from typing import TypeVar
 
 from . import _protocol as wire
 from ._codec import received
@@ -48,7 +47,7 @@ class Notice(threading.Event):
         self._wakers.append(wake)
         try:
             if not self.is_set():
-                with suppress(asyncio.TimeoutError):
+                with suppress(TimeoutError):
                     await asyncio.wait_for(woken.wait(), timeout)
             return self.is_set()
         finally:
@@ -81,7 +80,7 @@ class SinkCall:
     def __post_init__(self) -> None:
         object.__setattr__(self, "_unwanted", Notice())
 
-    def __reduce__(self) -> tuple[type["SinkCall"], tuple[object, ...]]:
+    def __reduce__(self) -> tuple[type[SinkCall], tuple[object, ...]]:
         """Lets a call be passed to another process, where no notice arrives."""
         return type(self), tuple(getattr(self, field.name) for field in dataclasses.fields(self))
 
@@ -95,9 +94,7 @@ class SinkCall:
         return notice
 
 
-C = TypeVar("C")
-R = TypeVar("R")
-SinkFunction = Callable[[SinkCall, C], R | Awaitable[R]]
+type SinkFunction[C, R] = Callable[[SinkCall, C], R | Awaitable[R]]
 
 
 @dataclass(frozen=True)
@@ -119,7 +116,7 @@ class Function:
         if not isinstance(outcome := run.begin(), Future):
             return outcome
         while not (outcome.done() or loop_for(None).is_closed()):
-            with suppress(concurrent.futures.TimeoutError, concurrent.futures.CancelledError):
+            with suppress(TimeoutError, concurrent.futures.CancelledError):
                 outcome.exception(1)
         return run.finish(outcome)
 
@@ -261,7 +258,7 @@ async def _contained(awaitable: Awaitable[object]) -> object:
     try:
         return await awaitable
     except asyncio.CancelledError as error:
-        traceback.clear_frames(error.__traceback__)  # from Python 3.12 on, a timeout would keep the function's locals
+        traceback.clear_frames(error.__traceback__)  # a timeout would keep the function's locals
         raise
     except (SystemExit, KeyboardInterrupt) as error:  # these would stop the loop for all functions
         raise RuntimeError("the function tried to exit") from error

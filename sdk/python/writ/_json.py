@@ -3,13 +3,12 @@
 import base64
 import enum
 import json
-import re
 import types
 import typing
 from collections.abc import Mapping
-from datetime import date, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
-from typing import TypeVar, Union, cast
+from typing import cast
 from uuid import UUID
 
 from ._classes import attributes, construct, is_pydantic, is_record, names, obstacle, unwrap
@@ -18,13 +17,12 @@ from ._declarations import is_revalidated
 from ._schema import Field, Type, fields
 from ._validation import as_stored, copy_containers, declares_validators, initialized, warn_if_read_differently
 
-Json = Union[None, bool, int, float, str, list["Json"], dict[str, "Json"]]
+Json = None | bool | int | float | str | list["Json"] | dict[str, "Json"]
 """A JSON value. In a message from Writ, a 64-bit integer is a string; decode() converts it."""
 
 if not typing.TYPE_CHECKING:  # the name in quotes could not be resolved in the annotation of a JSON field
-    Json = Union[None, bool, int, float, str, list, dict]  # noqa: F811
+    Json = None | bool | int | float | str | list | dict  # noqa: F811
 
-T = TypeVar("T")
 
 READ_AS_STORED: set[type] = set()  # the messages of the apps that have the option apply_validators
 
@@ -54,7 +52,7 @@ def _numbered(cls: type) -> bool:
     """Reports whether a dataclass is a message of an app, whose fields have numbers."""
     try:
         fields(cls)
-    except (TypeError, NameError):
+    except TypeError, NameError:
         return False
     return True
 
@@ -87,17 +85,11 @@ def _numbered_to_json(message: object) -> dict[str, object]:
 
 def format_time(at: datetime) -> str:
     if at.utcoffset() is None:
-        raise ValueError(f"{at} has no time zone: use datetime.now(timezone.utc), or set tzinfo")
-    return at.astimezone(timezone.utc).isoformat().replace("+00:00", "Z")
+        raise ValueError(f"{at} has no time zone: use datetime.now(UTC), or set tzinfo")
+    return at.astimezone(UTC).isoformat().replace("+00:00", "Z")
 
 
-def parse_time(text: str) -> datetime:
-    # Before Python 3.11, fromisoformat accepts neither "Z" nor every length of fraction.
-    text = re.sub(r"\.(\d+)", lambda m: "." + m[1].ljust(6, "0")[:6], text)
-    return datetime.fromisoformat(text.replace("Z", "+00:00"))
-
-
-def decode(cls: type[T], message: Json) -> T:
+def decode[T](cls: type[T], message: Json) -> T:
     """Converts a state or a reply to a dataclass or a BaseModel whose fields have the message's names.
 
     Fields can have the types of an app's messages, with or without numbers. The message may have more
@@ -106,7 +98,7 @@ def decode(cls: type[T], message: Json) -> T:
     return decode_as(cls, message, cls in READ_AS_STORED)
 
 
-def decode_as(cls: type[T], message: Json, stored: bool) -> T:
+def decode_as[T](cls: type[T], message: Json, stored: bool) -> T:
     """Is like decode. With stored, the validators can neither change nor refuse numbered fields."""
     if isinstance(message, dict) and message.keys() == {"@type", "value"}:  # the node has sent protobuf
         value = unmarshal(cls, base64.b64decode(str(message["value"] or "")))
@@ -119,7 +111,7 @@ def decode_as(cls: type[T], message: Json, stored: bool) -> T:
 def _decode(hint: object, value: Json, path: str, owner: type = object) -> object:
     hint, _ = unwrap(hint, owner)
     origin, args = typing.get_origin(hint), typing.get_args(hint)
-    if origin in (Union, types.UnionType):
+    if origin is types.UnionType:
         (present,) = (arg for arg in args if arg not in (types.NoneType,))
         return None if value is None else _decode(present, value, path, owner)
     if origin is list and isinstance(value, list):
@@ -131,7 +123,7 @@ def _decode(hint: object, value: Json, path: str, owner: type = object) -> objec
             return _decode_fields(hint, value, path)
         try:
             return _decode_scalar(hint, value)
-        except (KeyError, ValueError, ArithmeticError):
+        except KeyError, ValueError, ArithmeticError:
             pass
     raise TypeError(f"{path} is {value!r}, which does not fit the type {hint}")
 
@@ -200,7 +192,7 @@ def _decode_scalar(cls: type, value: Json) -> object:
         if cls is bytes:
             return base64.b64decode(value)
         if cls is datetime:
-            return parse_time(value)
+            return datetime.fromisoformat(value)
         if cls is timedelta:
             return timedelta(microseconds=int(Decimal(value.removesuffix("s")).scaleb(6)))
         if cls in (Decimal, date, UUID):

@@ -109,7 +109,7 @@ class Readings:
             self._has_unknown_keys = field._unknown_key([original], "") is not None
         return self._has_unknown_keys
 
-    def add(self, field: "JsonField", original: Original, value: object) -> None:
+    def add(self, field: JsonField, original: Original, value: object) -> None:
         self.fields.add(field)
         self.by_text.setdefault((field, original.text), []).append(original)
         self._unindexed.append((field, original, [value, *parts(value).values()]))
@@ -137,7 +137,7 @@ class Readings:
         while self.by_text and self._messages:
             self.received |= all_containers(self._messages.pop())
 
-    def sharing(self, value: object, own: Original | None) -> list[tuple["JsonField", Original]]:
+    def sharing(self, value: object, own: Original | None) -> list[tuple[JsonField, Original]]:
         """Returns the other texts that were read as a value, or as one of which that may be a shallow copy."""
         if not self._by_container and all(original is own for _, original, _ in self._unindexed):
             return []
@@ -150,7 +150,7 @@ class Readings:
             {id(original): (field, original) for field, original, _ in readings if original is not own}.values()
         )
 
-    def hiding_in(self, value: object, known: Sequence[Original]) -> list[tuple["JsonField", Original]]:
+    def hiding_in(self, value: object, known: Sequence[Original]) -> list[tuple[JsonField, Original]]:
         """Returns the further texts that hide something in an object that a value has at any depth, or has copied."""
         if len(self._hiding) <= sum(original.hides for original in known):
             return []
@@ -443,7 +443,7 @@ class JsonField:
         check_limits(text)
         return text
 
-    def _merge(self, change: _Change, texts: Sequence[tuple["JsonField", Original]]) -> str | None:
+    def _merge(self, change: _Change, texts: Sequence[tuple[JsonField, Original]]) -> str | None:
         """Returns a stored text with the changes of a value, or None if no such text reads as that value."""
         value, placed, first = change.value, change.placed, texts[0][1]
         if not (rewritten := self._rewrite(value, "")):

@@ -15,15 +15,15 @@ class Part:
 
     hides = False  # otherwise, reading has at most added keys and respelled scalars
     skipped: dict[int, object] = {}  # the stored elements that reading has left out
-    shadowed: list["Part"] = []  # those of them in whose place another element was read
+    shadowed: list[Part] = []  # those of them in whose place another element was read
     family: object = None  # the class of the value, if it is known
-    _parts: dict[str | int, "Part"] | None = None
+    _parts: dict[str | int, Part] | None = None
 
     def __init__(self, stored: object, read: object, path: Path) -> None:
         self.stored, self.read, self.path = stored, read, path
 
     @property
-    def parts(self) -> dict[str | int, "Part"]:
+    def parts(self) -> dict[str | int, Part]:
         """The parts in it, by their keys or indexes as read. Most are never needed, so they are made late."""
         if self._parts is None:
             stored, read, path = self.stored, self.read, self.path
@@ -35,7 +35,7 @@ class Part:
                 self._parts = {}
         return self._parts
 
-    def at(self, path: Path) -> "Part | None":
+    def at(self, path: Path) -> Part | None:
         part = self
         for key in path:
             if (inner := part.parts.get(key)) is None:
@@ -56,7 +56,7 @@ class Part:
         is_container = isinstance(self.read, CONTAINERS) and isinstance(self.stored, type(self.read))
         return self.hides and not is_container and not is_rounded(self.stored, self.read)
 
-    def hiding(self, except_in: Container["Part"] = ()) -> Iterator["Part"]:
+    def hiding(self, except_in: Container[Part] = ()) -> Iterator[Part]:
         """Yields itself and the parts within it that hide something."""
         if self.hides and self not in except_in:
             yield self

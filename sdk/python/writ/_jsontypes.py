@@ -10,13 +10,11 @@ import types
 import typing
 from collections.abc import Callable, Iterator, Mapping, Set
 from contextlib import suppress
-from typing import Annotated, Literal, NamedTuple, Protocol, Union, cast
+from typing import Annotated, Literal, NamedTuple, Protocol, cast
 
-from ._classes import is_field_info, is_model, is_record
+from ._classes import first_problem, is_field_info, is_model, is_record
 from ._jsontext import MAX_DEPTH, JsonError, Number, Path, parse, refuse_constant, render
 from ._values import FIELDS_SET, SCALARS, SEQUENCES, difference, members, parts, shape, with_parts
-
-_UNIONS = (Union, types.UnionType)
 
 _Unset = Literal["changed", "tags", "needed", "all"]
 """Which unset fields are written. Each adds to the last: those changed in place, tags, generated ones, and the rest."""
@@ -87,7 +85,7 @@ def _is_plain(hint: object) -> bool:
         return all(type(arg) in SCALARS for arg in args)
     if origin is dict and args and args[0] is not str:
         return False
-    return origin in (*SCALARS, *_UNIONS, dict, list, object, typing.Any) and all(map(_is_plain, args))
+    return origin in (*SCALARS, types.UnionType, dict, list, object, typing.Any) and all(map(_is_plain, args))
 
 
 class _Plain:
@@ -155,7 +153,7 @@ def _check_plain(value: object, path: Path) -> None:
 
 def _check_type(hint: object, value: object, path: Path) -> None:
     origin, args = typing.get_origin(hint) or hint, typing.get_args(hint)
-    if origin in _UNIONS:
+    if origin is types.UnionType:
         errors = []
         for option in args:
             try:
@@ -179,7 +177,7 @@ class _Pydantic:
         try:
             pydantic = importlib.import_module("pydantic")
             adapter = pydantic.TypeAdapter
-        except (ImportError, AttributeError):
+        except ImportError, AttributeError:
             raise TypeError(f"{hint} needs pydantic 2: install it, or use dict, list and scalars") from None
         try:
             self._adapter = adapter(hint)
@@ -208,8 +206,7 @@ class _Pydantic:
         try:
             return self.reusable(self._adapter.validate_json(text))
         except ValueError as error:
-            first = getattr(error, "errors")()[0] if hasattr(error, "errors") else {"loc": (), "msg": str(error)}
-            raise JsonError(first["loc"], first["msg"]) from None
+            raise JsonError(*first_problem(error)) from None
 
     def is_map(self, keys: Set[str]) -> bool:
         return not any(_may_have(schema, keys) for schema in self._typed_dicts)
@@ -365,7 +362,7 @@ def _unserializable(value: object, path: Path = ()) -> Path:
     for key, item in parts(value).items() if len(path) < MAX_DEPTH else ():
         try:
             importlib.import_module("pydantic_core").to_json(item)
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             return _unserializable(item, (*path, key))
     return path
 

@@ -7,7 +7,7 @@ import typing
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
-from typing import Generic, Literal, NamedTuple, TypeVar, cast
+from typing import Literal, NamedTuple, cast
 
 from . import _protocol as wire
 from ._codec import marshal, received
@@ -38,12 +38,7 @@ from ._steps import (
 )
 from ._validation import reapproved, validated
 
-S = TypeVar("S")
-C = TypeVar("C")
-R = TypeVar("R")
-M = TypeVar("M")
-H = TypeVar("H", bound=NamedHandler)
-Run = Callable[[Context, S, bytes], bytes | None]
+type Run[S] = Callable[[Context, S, bytes], bytes | None]
 
 
 def seconds(duration: timedelta | None) -> str:
@@ -92,14 +87,14 @@ class Source(NamedTuple):
         return {"source": self.name, "settings": shared, "type": record_type, "route": _settings(route)}
 
 
-def _signature(handler: Callable[[Context, S, C], object]) -> tuple[type[C], object]:
+def _signature[S, C](handler: Callable[[Context, S, C], object]) -> tuple[type[C], object]:
     names, hints = list(inspect.signature(handler).parameters), typing.get_type_hints(handler)
     if len(names) != 3 or names[2] not in hints or "return" not in hints:
         raise TypeError(f"annotate {handler.__name__} as (c: Context, state: State, message: Message) -> Reply")
     return hints[names[2]], without_none(hints["return"]) or hints["return"]
 
 
-class Kind(Generic[S]):
+class Kind[S]:
     """A type of entity whose state is S. Create it with App.kind."""
 
     def __init__(
@@ -128,7 +123,7 @@ class Kind(Generic[S]):
         self._sink_defaults = SinkDefaults({})
         warn_if_frozen(state)
 
-    def command(self, handler: Callable[[Context, S, C], R | None]) -> "Command[S, C, R]":
+    def command[C, R](self, handler: Callable[[Context, S, C], R | None]) -> Command[S, C, R]:
         """Declares a command from its handler's annotations. The handler changes the state in place."""
         return self._command(handler, {}, returns_view=False)
 
@@ -142,7 +137,7 @@ class Kind(Generic[S]):
         former_names: Sequence[str] = (),
         returns_view: bool = False,
         requested_by: Sequence[str] = (),
-    ) -> "_CommandDecorator[S]":
+    ) -> _CommandDecorator[S]:
         """Declares a command as Kind.command does, with options.
 
         - `private`: Refuses the command from clients. Timers, jobs and the named or routed sources can send it.
@@ -165,7 +160,7 @@ class Kind(Generic[S]):
         routes: Sequence[dict[str, str]] = (),
         former_names: Sequence[str] = (),
         requested_by: Sequence[str] = (),
-    ) -> "_SagaDecorator[S]":
+    ) -> _SagaDecorator[S]:
         """Declares a command that takes several steps. The decorated function is the first, and returns Next[Reply].
 
         The saga is undone unless it has finished or become irreversible within the deadline. The other options are
@@ -174,11 +169,11 @@ class Kind(Generic[S]):
         options = {"sources": sources, "routes": routes, "former_names": former_names}
         return _SagaDecorator(self, {**options, **_access(private, requested_by)}, deadline)
 
-    def requester(self, command: Callee[C, R]) -> "Requester[S, C, R]":
+    def requester[C, R](self, command: Callee[C, R]) -> Requester[S, C, R]:
         """Declares that this kind sends a command to entities, and handles their answers. A saga needs no requester."""
         return Requester(self, command._destination())
 
-    def event(self, handler: Callable[[Context, S, C], R]) -> Callable[[Context, S, C], R]:
+    def event[C, R](self, handler: Callable[[Context, S, C], R]) -> Callable[[Context, S, C], R]:
         """Declares an event from its handler's annotations."""
         message, _ = _signature(handler)
 
@@ -188,7 +183,7 @@ class Kind(Generic[S]):
         self._add("events", self._handle("event", self._use(message), handler, run))
         return handler
 
-    def query(self, handler: Callable[[Context, S, C], R]) -> "Query[S, C, R]":
+    def query[C, R](self, handler: Callable[[Context, S, C], R]) -> Query[S, C, R]:
         """Declares a query from its handler's annotations. The handler must change nothing."""
         message, hint = _signature(handler)
         reply = cast(type[R], hint)
@@ -201,14 +196,14 @@ class Kind(Generic[S]):
         self._add("queries", {"message": name, "reply": self._use(reply)})
         return Query(self, message, reply)
 
-    def table(self, name: str, value: type[C]) -> Table[C]:
+    def table[C](self, name: str, value: type[C]) -> Table[C]:
         """Declares a table, for data that is too large for the state. Its name is stored, so never change it."""
         if name in self._tables:
             raise ValueError(f"the kind {self.name} already has a table {name}")
         self._tables[name] = self._use(value)
         return Table(name, value)
 
-    def journal(
+    def journal[C](
         self, name: str, event: type[C], *, retain_for: timedelta | None = None, retain_last: int = 0
     ) -> Journal[C]:
         """Declares a journal. retain_for limits the age of its entries, and retain_last their number."""
@@ -248,7 +243,7 @@ class Kind(Generic[S]):
         sent = {"command": self._use(type(command)), "data": base64.b64encode(marshal(command)).decode()}
         self._add("schedules", dict(name=name, id=id, tenants=tenants, catch_up=catch_up.upper(), **times, **sent))
 
-    def sink(
+    def sink[C, R](
         self,
         name: str,
         request: type[C],
@@ -256,7 +251,7 @@ class Kind(Generic[S]):
         settings: Mapping[str, object] | None = None,
         *,
         accept_unknown_enums: bool = False,
-    ) -> "Sink[S, C, R]":
+    ) -> Sink[S, C, R]:
         """Declares an external system. settings is the part of its definition that all clusters share.
 
         For a sink function, give settings such as `{"worker": {"key_window": "24h"}}`. With `accept_unknown_enums`, a
@@ -273,9 +268,9 @@ class Kind(Generic[S]):
             self._worker_sinks.add(name)
         return Sink(self, name, request, reply, entry)
 
-    def _command(
+    def _command[C, R](
         self, handler: Callable[[Context, S, C], R | None], options: dict[str, object], *, returns_view: bool
-    ) -> "Command[S, C, R]":
+    ) -> Command[S, C, R]:
         message, hint = _signature(handler)
         reply = cast(type[R], hint)
 
@@ -294,14 +289,14 @@ class Kind(Generic[S]):
         self._add("commands", entry)
         return Command(self, message, reply, entry)
 
-    def _input(self, c: Context, message: type[C], data: bytes) -> C:
+    def _input[C](self, c: Context, message: type[C], data: bytes) -> C:
         """Decodes a command or query. Validators change neither a timer's command nor an undo."""
         if c.due:
             return received(message, data)
         value = validated(message, data, self._strict, self._apply_validators)
         return received(message, data) if self._apply_validators and c._step.get("undo") else value
 
-    def _decode(self, cls: type[M], message: Json) -> M:
+    def _decode[M](self, cls: type[M], message: Json) -> M:
         """Converts a state or a reply for a typed client."""
         return decode_as(cls, message, self._apply_validators)
 
@@ -315,7 +310,7 @@ class Kind(Generic[S]):
                 raise ValueError(f"the state of {self.name}/{entity.id} cannot be read: {error}") from error
         return found
 
-    def _on_answer(self, to: ForeignCommand[C, R], handler: Callable[[Context, S, Answer[C, R]], object]) -> None:
+    def _on_answer[C, R](self, to: ForeignCommand[C, R], handler: Callable[[Context, S, Answer[C, R]], object]) -> None:
         def run(c: Context, state: S, data: bytes) -> None:
             a = c._step.get("answer", {})
             request, reply = received(to.message, data), received(to.reply, a.get("reply", {}).get("data", b""))
@@ -347,22 +342,22 @@ class Kind(Generic[S]):
 
 
 @dataclass(frozen=True)
-class _CommandDecorator(Generic[S]):
+class _CommandDecorator[S]:
     kind: Kind[S]
     options: dict[str, object]
     returns_view: bool
 
-    def __call__(self, handler: Callable[[Context, S, C], R | None]) -> "Command[S, C, R]":
+    def __call__[C, R](self, handler: Callable[[Context, S, C], R | None]) -> Command[S, C, R]:
         return self.kind._command(handler, self.options, returns_view=self.returns_view)
 
 
 @dataclass(frozen=True)
-class _SagaDecorator(Generic[S]):
+class _SagaDecorator[S]:
     kind: Kind[S]
     options: dict[str, object]
     deadline: timedelta | None
 
-    def __call__(self, handler: Callable[[Context, S, C], Next[R]]) -> "Saga[S, C, R]":
+    def __call__[C, R](self, handler: Callable[[Context, S, C], Next[R]]) -> Saga[S, C, R]:
         kind, (message, hint) = self.kind, _signature(handler)
         if typing.get_origin(hint) is not Next:
             raise TypeError(f"annotate the result of {handler.__name__} as writ.Next[Reply]")
@@ -384,7 +379,7 @@ class _SagaDecorator(Generic[S]):
 
 
 @dataclass(frozen=True)
-class Query(Generic[S, C, R]):
+class Query[S, C, R]:
     """A declared query. Clients send it with ask."""
 
     kind: Kind[S]
@@ -401,7 +396,7 @@ class Query(Generic[S, C, R]):
 
 
 @dataclass(frozen=True)
-class Command(Callee[C, R], Generic[S, C, R]):
+class Command[S, C, R](Callee[C, R]):
     """A declared command. Clients send it with call."""
 
     kind: Kind[S]
@@ -441,7 +436,7 @@ class Command(Callee[C, R], Generic[S, C, R]):
 
 
 @dataclass(frozen=True)
-class Saga(Command[S, C, R]):
+class Saga[S, C, R](Command[S, C, R]):
     """A command that takes several steps. Declare it with Kind.saga.
 
     After a refusal, the deadline or a cancellation, Writ waits for the answers that it needs, undoes the requests
@@ -450,7 +445,7 @@ class Saga(Command[S, C, R]):
 
     _steps: list[object]
 
-    def step(self, handler: Callable[[Context, S, M], Next[R]]) -> Step[M, R]:
+    def step[M](self, handler: Callable[[Context, S, M], Next[R]]) -> Step[M, R]:
         """Declares a step. If it raises Reject, its changes are dropped and the saga is undone.
 
         Running sagas refer to a step, join, recovery or undo by its function's name. After renaming one, call
@@ -460,7 +455,7 @@ class Saga(Command[S, C, R]):
         inputs = self._inputs(step, _signature(handler)[0])
         return self._declare(step, handler, lambda c, s, _: record_next(c, s, handler(c, s, inputs(c)[0])))
 
-    def join(self, handler: Callable[[Context, S, list[M]], Next[R]]) -> Join[M, R]:
+    def join[M](self, handler: Callable[[Context, S, list[M]], Next[R]]) -> Join[M, R]:
         """Declares a step that gets the replies of gather, as a list[Seat] or a list[Seat | Room]."""
         join: Join[M, R] = Join(self._name, handler.__name__)
         hint = _signature(handler)[0]
@@ -474,7 +469,7 @@ class Saga(Command[S, C, R]):
         recovery: Recovery[R] = Recovery(self._name, handler.__name__)
         return self._declare(recovery, handler, lambda c, s, _: record_next(c, s, handler(c, s, _refusal(c))))
 
-    def undo(self, handler: Callable[[Context, S, M], Request[object] | None]) -> Undo[M]:
+    def undo[M](self, handler: Callable[[Context, S, M], Request[object] | None]) -> Undo[M]:
         """Declares an undo that needs the reply to its request. It returns None if there is nothing to undo."""
         undo: Undo[M] = Undo(self._name, handler.__name__)
         inputs = self._inputs(undo, _signature(handler)[0])
@@ -491,7 +486,7 @@ class Saga(Command[S, C, R]):
         """
         self._declare_last(Abandoned(self._name, "abandoned"), handler)
 
-    def results(self, c: Context, *replies: type[M]) -> list[Result[M]]:
+    def results[M](self, c: Context, *replies: type[M]) -> list[Result[M]]:
         """Returns the outcomes of the requests that have led to a recovery step, in their order.
 
         Give the classes of their replies. Without any, no reply is decoded. The list is empty after a wait, and in the
@@ -543,7 +538,7 @@ class Saga(Command[S, C, R]):
     def _name(self) -> str:
         return str(self._entry["message"])
 
-    def _inputs(self, step: NamedHandler, hint: type[M]) -> Callable[[Context], list[M]]:
+    def _inputs[M](self, step: NamedHandler, hint: type[M]) -> Callable[[Context], list[M]]:
         """Declares a step's input, which is a class or a union of classes, and returns its decoder."""
         if typing.get_origin(hint) is list or issubclass(Rejection, hint):
             raise TypeError(f"{step._name} must get a message: a list needs @saga.join, and a Rejection @saga.recovery")
@@ -557,13 +552,13 @@ class Saga(Command[S, C, R]):
 
         return lambda c: [decode(message) for message in c._step["saga"].get("inputs", [])]
 
-    def _declare_last(self, step: NamedHandler, handler: Callable[[Context, S, Rejection], None]) -> None:
+    def _declare_last(self, step: NamedHandler, handler: Callable[[Context, S, Rejection], object]) -> None:
         def run(c: Context, state: S, _: bytes) -> None:
             check_returned(handler(c, state, _refusal(c)), state, self.message.__name__, self.kind._strict)
 
         self._declare(step, handler, run)
 
-    def _declare(self, step: H, handler: object, run: Run[S]) -> H:
+    def _declare[H: NamedHandler](self, step: H, handler: object, run: Run[S]) -> H:
         self.kind._handle("saga", f"{self._name} {step._name}", handler, run)
         self._steps.append(step._entry)
         return step
@@ -574,7 +569,7 @@ def _refusal(c: Context) -> Rejection:
 
 
 @dataclass(frozen=True)
-class Requester(Generic[S, C, R]):
+class Requester[S, C, R]:
     """Sends the command C to other entities, outside a saga. Declare it with Kind.requester."""
 
     _kind: Kind[S]
@@ -604,7 +599,7 @@ class Requester(Generic[S, C, R]):
 
 
 @dataclass(frozen=True)
-class Sink(Callee[C, R], Generic[S, C, R]):
+class Sink[S, C, R](Callee[C, R]):
     """An external system to which a kind sends requests C, and which replies with R."""
 
     kind: Kind[S]
@@ -631,12 +626,10 @@ class Sink(Callee[C, R], Generic[S, C, R]):
         c.emit(self.name, id, request, key=key, deadline=deadline, new_chain=new_chain)
 
     @typing.overload
-    def function(self, function: SinkFunction[C, R], *, limit: int | None = None) -> SinkFunction[C, R]:
-        ...
+    def function(self, function: SinkFunction[C, R], *, limit: int | None = None) -> SinkFunction[C, R]: ...
 
     @typing.overload
-    def function(self, *, limit: int | None = None) -> Callable[[SinkFunction[C, R]], SinkFunction[C, R]]:
-        ...
+    def function(self, *, limit: int | None = None) -> Callable[[SinkFunction[C, R]], SinkFunction[C, R]]: ...
 
     def function(
         self, function: SinkFunction[C, R] | None = None, *, limit: int | None = None

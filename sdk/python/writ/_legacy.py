@@ -11,11 +11,10 @@ import itertools
 import re
 from collections.abc import Iterator
 from types import CodeType, TracebackType
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ._classes import alias_path, construct
 
-_T = TypeVar("_T")
 _Code = list[dis.Instruction]
 _Scope = dict[str, object]
 
@@ -163,5 +162,5 @@ def _pattern(statement: _Code) -> str:
     return "|".join(f"{prefix}.{{{-n}}}" for n, stop in bounds if isinstance(n, int) and n < 0 and stop is None)
 
 
-def _constants(code: _Code, of: type[_T]) -> list[_T]:
+def _constants[T](code: _Code, of: type[T]) -> list[T]:
     return [i.argval for i in code if i.opname in _CONSTANTS and isinstance(i.argval, of)]

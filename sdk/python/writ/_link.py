@@ -109,7 +109,7 @@ class _TlsStream(io.RawIOBase):
     def readable(self) -> bool:
         return True
 
-    def readinto(self, buffer: "WriteableBuffer") -> int:
+    def readinto(self, buffer: WriteableBuffer) -> int:
         while True:
             with self._lock, suppress(ssl.SSLWantReadError):
                 return self._tls.recv_into(buffer)

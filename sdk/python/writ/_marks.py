@@ -3,13 +3,11 @@
 import copy
 import threading
 from collections.abc import Mapping, MutableMapping, Set
-from typing import NamedTuple, TypeVar, cast
+from typing import NamedTuple, cast
 
 from ._classes import is_model
 from ._jsontext import Path
 from ._values import FIELDS_SET, is_named_tuple, shape, with_parts
-
-T = TypeVar("T")
 
 # Outside handlers, nothing says when a copy is no longer used.
 _MAX_COPIES = 1000
@@ -35,10 +33,10 @@ class _MarkedNames(set[str]):
     __slots__ = ("mark",)
     mark: Mark
 
-    def __copy__(self) -> "_MarkedNames":
+    def __copy__(self) -> _MarkedNames:
         return _marked(self, self.mark)
 
-    def __or__(self, other: Set[T]) -> set[str | T]:  # for the deprecated copy(update=...)
+    def __or__[T](self, other: Set[T]) -> set[str | T]:  # for the deprecated copy(update=...)
         return cast(set[str | T], _marked({*self, *map(str, other)}, self.mark))
 
     def __reduce__(self) -> tuple[type, tuple[list[str]]]:
@@ -89,7 +87,7 @@ def mark_of(value: object) -> Mark:
     return found.mark if found else _NO_MARK
 
 
-def replace(old: T, changes: Mapping[str, object]) -> T:
+def replace[T](old: T, changes: Mapping[str, object]) -> T:
     """Returns a shallow copy of a model, dataclass, named tuple or dict with some fields changed. No validator runs.
 
     In a JSON field, the changes are stored even if they read as equal, and the rest of the stored text stays.

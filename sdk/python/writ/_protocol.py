@@ -1,9 +1,9 @@
 """The tasks and results of the worker protocol. Here payloads are bytes; _link converts them to and from spans."""
 
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import TypedDict
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def micros(value: datetime | timedelta) -> int:
@@ -172,7 +172,7 @@ class Request(TypedDict, total=False):
     message: Packed
     key: str
     timeout: int
-    undo: "Request"
+    undo: Request
     undo_step: str
     harmless: bool
     irreversible: bool

@@ -2,7 +2,7 @@
 
 import functools
 from collections.abc import Callable, Iterator
-from typing import TypeVar, cast
+from typing import cast
 
 from ._codec import encode_key, marshal, marshal_for, own_original, records, unmarshal
 from ._jsonfield import EntryName, JsonField, Original, Readings, Replaced, step
@@ -10,10 +10,8 @@ from ._jsonpairs import Pairing
 from ._jsontext import Number, parse
 from ._schema import Field, fields
 
-T = TypeVar("T")
 
-
-def unmarshal_entry(cls: type[T], data: bytes, name: EntryName) -> T:
+def unmarshal_entry[T](cls: type[T], data: bytes, name: EntryName) -> T:
     """Is like unmarshal, and notes from which table entry the JSON fields come."""
     readings = step.readings or Readings()
     readings.entry = name

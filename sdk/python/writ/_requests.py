@@ -4,17 +4,15 @@ import dataclasses
 import json
 import uuid
 from collections.abc import Iterator
-from datetime import datetime, timezone
-from typing import Literal, TypeVar, cast
+from datetime import UTC, datetime
+from typing import Literal, cast
 from urllib.parse import quote, urlencode
 
 from ._classes import is_record
 from ._codec import FieldError, marshal
-from ._json import Json, decode, encode, format_time, parse_time
+from ._json import Json, decode, encode, format_time
 from ._results import Changes, Entity, JournalEntry, JournalPage, KeyOutcome, Outcome, Reply, Selection
 from ._retry import Body, Call, Cluster, Request, Response, integer, parse_object, printable, stored_error
-
-T = TypeVar("T")
 
 
 def _path(*segments: str, suffix: str = "", **parameters: str | int | None) -> str:
@@ -37,7 +35,7 @@ def name_of(cls: type) -> str:
     return str(vars(cls).get("proto_name", cls.__name__))
 
 
-def typed(request: Request[T], message: object = None) -> Request[T]:
+def typed[T](request: Request[T], message: object = None) -> Request[T]:
     """Makes a request carry protobuf, which matches fields by their numbers as workers do."""
     path = request.path + ("&" if "?" in request.path else "?") + "encoding=protobuf"
     try:
@@ -58,7 +56,7 @@ def _message(message: object, fields: object) -> tuple[str, bytes]:
 
 def _outcome(body: Body, key: str, attempts: int) -> Outcome:
     at = body.get("accepted_at")
-    accepted_at = parse_time(at) if isinstance(at, str) else None
+    accepted_at = datetime.fromisoformat(at) if isinstance(at, str) else None
     return Outcome(body.get("reply"), body["replayed"] is True, integer(body, "version"), accepted_at, key, attempts)
 
 
@@ -74,7 +72,7 @@ def submit(
     name, body = _message(command, fields)
     key = uuid.uuid4() if key is None else key
     used = str(key) if isinstance(key, uuid.UUID) else key
-    issued_at = issued_at or datetime.now(timezone.utc)
+    issued_at = issued_at or datetime.now(UTC)
     path = _path(kind, id, name, issued_at=format_time(issued_at), if_version=if_version)
     return Request(
         "POST",
@@ -152,7 +150,7 @@ def journal(
 
     def entry(e: Body) -> JournalEntry[Json]:
         sequence, version = int(str(e["sequence"])), int(str(e["version"]))
-        return JournalEntry(e["event"], sequence, parse_time(str(e["time"])), version, str(e["cursor"]))
+        return JournalEntry(e["event"], sequence, datetime.fromisoformat(str(e["time"])), version, str(e["cursor"]))
 
     def parse(body: Body, _: int) -> JournalPage[Json]:
         entries = [entry(e) for e in cast(list[Json], body["entries"]) if isinstance(e, dict)]
@@ -164,7 +162,7 @@ def journal(
     return typed(Request("GET", path, parse))
 
 
-def decode_page(event: type[T], page: JournalPage[Json]) -> JournalPage[T]:
+def decode_page[T](event: type[T], page: JournalPage[Json]) -> JournalPage[T]:
     entries = [JournalEntry(decode(event, e.event), e.sequence, e.time, e.version, e.cursor) for e in page.entries]
     return JournalPage(entries, page.cursor, page.first, page.last)
 

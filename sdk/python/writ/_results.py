@@ -2,12 +2,10 @@
 
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Generic, Literal, TypeVar
+from typing import Literal
 
 from ._errors import OutcomeUnknownError, RejectedError
 from ._json import Json
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -65,7 +63,7 @@ class Changes:
 
 
 @dataclass(frozen=True)
-class JournalEntry(Generic[T]):
+class JournalEntry[T]:
     """An entry of a journal. Store cursor to continue after it."""
 
     event: T
@@ -77,7 +75,7 @@ class JournalEntry(Generic[T]):
 
 
 @dataclass(frozen=True)
-class JournalPage(Generic[T]):
+class JournalPage[T]:
     """Consecutive entries of a journal. Store cursor to continue after them, even if there are none."""
 
     entries: list[JournalEntry[T]]

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 from urllib.parse import quote, unquote, urlsplit
 
 from ._budget import RetryBudget
@@ -19,8 +19,6 @@ from ._tls import TlsFiles
 from ._token import TokenSource, authorization
 from ._tracing import current_traceparent
 
-T = TypeVar("T")
-U = TypeVar("U")
 Body = dict[str, Json]
 
 log = logging.getLogger("writ")
@@ -100,7 +98,7 @@ def printable(what: str, text: str, ascii_only: bool = True) -> str:
 
 
 @dataclass(frozen=True)
-class Request(Generic[T]):
+class Request[T]:
     method: str
     path: str
     parse: Callable[[Body, int], T]
@@ -160,12 +158,12 @@ def integer(body: Body, name: str) -> int:
 def parse_object(text: bytes) -> Body | None:
     try:
         value: Json = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return value if isinstance(value, dict) else None
 
 
-class Call(Generic[T]):
+class Call[T]:
     """The attempts of one request. After each failure, its methods yield pauses or raise the final error."""
 
     def __init__(self, cluster: Cluster, request: Request[T], timeout: float) -> None:
@@ -225,7 +223,7 @@ class Call(Generic[T]):
         if response.entity and (unquote(response.entity), unquote(response.key or "")) != self.request.subject:
             raise TransportError(ValueError("the response belongs to another request"), sent=True)
 
-    def decode(self, convert: Callable[[T], U], result: T) -> U:
+    def decode[U](self, convert: Callable[[T], U], result: T) -> U:
         """Converts a result to its declared type. A failure must not pass for a refusal of the command."""
         try:
             return convert(result)
@@ -249,7 +247,7 @@ class Call(Generic[T]):
             return None
         try:
             result = self.request.parse(body, self._attempts)
-        except (KeyError, TypeError, ValueError):
+        except KeyError, TypeError, ValueError:
             return None
         self.succeeded()
         return (result,)

@@ -11,7 +11,7 @@ import warnings
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from datetime import datetime, timedelta
-from typing import IO, Generic, TypedDict, TypeVar, cast
+from typing import IO, TypedDict, cast
 
 from . import _protocol as wire
 from ._app import App
@@ -23,10 +23,6 @@ from ._link import encode_frame, encode_results, read_frame
 from ._results import Selection
 from ._retry import log
 from ._schema import full_name
-
-S = TypeVar("S")
-C = TypeVar("C")
-R = TypeVar("R")
 
 _USE_START = "\nIf a failure may cause this rejection, send the command with runtime.start instead of runtime.call."
 _ERRORS = {"rejected": RejectedError, "not_executed": NotExecutedError, "unknown": OutcomeUnknownError}
@@ -55,7 +51,7 @@ class _Frame(TypedDict, total=False):
     must_finish: bool
 
 
-class Started(Generic[R]):
+class Started[R]:
     """A command that is committed, and whose reply may still be pending. Runtime.start returns it."""
 
     def __init__(self, reply: type[R], send: Callable[[bool], _Frame]) -> None:
@@ -111,7 +107,7 @@ class Runtime:
             self._wait()
             raise RuntimeError(f"{argv[0]} lacks the option {missing[0]}: use version 0.7.0 or later")
 
-    def __enter__(self) -> "Runtime":
+    def __enter__(self) -> Runtime:
         return self
 
     def __exit__(self, _: object, failure: BaseException | None, __: object) -> None:
@@ -131,31 +127,31 @@ class Runtime:
         if self._process.returncode is None:
             self._request({"type": "close"})
 
-    def call(self, command: Command[S, C, R], id: str, message: C, *, key: str | None = None) -> R:
+    def call[S, C, R](self, command: Command[S, C, R], id: str, message: C, *, key: str | None = None) -> R:
         """Sends a command, and raises what Client.call would. For a deferred reply, it lets time pass."""
         return self._prepare(command, id, message, key, patient=self._sink_functions).reply()
 
-    def start(self, command: Command[S, C, R], id: str, message: C, *, key: str | None = None) -> Started[R]:
+    def start[S, C, R](self, command: Command[S, C, R], id: str, message: C, *, key: str | None = None) -> Started[R]:
         """Sends a command, and returns as soon as it has an outcome or has deferred its reply, as a saga does."""
         started = self._prepare(command, id, message, key, patient=True)
         started.pending()
         return started
 
-    def ask(self, query: Query[S, C, R], id: str, message: C) -> R:
+    def ask[S, C, R](self, query: Query[S, C, R], id: str, message: C) -> R:
         """Runs a query, and returns its reply."""
         request = {"type": "read", "kind": query.kind.name, "id": id, "message": pack(message, self._app.name)}
         return _decode(query.reply, self._request(request))
 
-    def get(self, kind: Kind[S], id: str) -> S:
+    def get[S](self, kind: Kind[S], id: str) -> S:
         """Returns an entity's state."""
         return _decode(kind.state, self._request({"type": "read", "kind": kind.name, "id": id}))
 
-    def ids(self, kind: Kind[S], where: Selection = Selection()) -> list[str]:
+    def ids[S](self, kind: Kind[S], where: Selection = Selection()) -> list[str]:
         """Returns the ids of the selected entities, in the order of a list."""
         select = {name: getattr(where, name) or "" for name in ("prefix", "index", "value", "start", "end")}
         return self._request({"type": "ids", "kind": kind.name, "select": select}).get("ids", [])
 
-    def answer(self, sink: Sink[S, C, R], receiver: Callable[[C], R]) -> None:
+    def answer[S, C, R](self, sink: Sink[S, C, R], receiver: Callable[[C], R]) -> None:
         """Plays the external system behind a sink, in place of its function. The receiver declines with Reject."""
         known = any(name == sink.name for name, _ in self._receivers)
         key = sink.name, full_name(sink.request, self._app.name)
@@ -163,7 +159,7 @@ class Runtime:
         if self._sink_functions or not known:
             self._request({"type": "answer", "kind": sink.name, "request": key[1]})
 
-    def hold(self, destination: Kind[S] | Sink[S, C, R]) -> Callable[[], object]:
+    def hold[S, C, R](self, destination: Kind[S] | Sink[S, C, R]) -> Callable[[], object]:
         """Keeps events and requests from reaching a kind or a whole sink, until the returned function is called."""
         hold = {"kind": destination.name, "idempotency_key": str(uuid.uuid4())}
         self._request({"type": "hold", **hold})
@@ -185,7 +181,9 @@ class Runtime:
         """Kills the node, and restarts it after the outage with only its committed data."""
         self._request({"type": "outage", "micros": wire.micros(outage)})
 
-    def _prepare(self, command: Command[S, C, R], id: str, message: C, key: str | None, patient: bool) -> Started[R]:
+    def _prepare[S, C, R](
+        self, command: Command[S, C, R], id: str, message: C, key: str | None, patient: bool
+    ) -> Started[R]:
         call = {"type": "call", "kind": command.kind.name, "id": id, "message": pack(message, self._app.name)}
         identity = {"idempotency_key": key or str(uuid.uuid4()), "micros": wire.micros(self.time) if patient else 0}
         return Started(command.reply, lambda wait: self._request({**call, **identity, "no_wait": not wait}))
@@ -299,5 +297,5 @@ def explore_failures(
     return runs
 
 
-def _decode(cls: type[R], done: _Frame) -> R:
+def _decode[R](cls: type[R], done: _Frame) -> R:
     return unmarshal(cls, done.get("message", {}).get("data", b""))

@@ -8,7 +8,7 @@ import typing
 from collections.abc import Iterable, Iterator
 from datetime import date, datetime, timedelta
 from decimal import Decimal
-from typing import Literal, NamedTuple, Union
+from typing import Literal, NamedTuple, cast
 from uuid import UUID
 
 from ._classes import Attribute, annotated_default, attributes, build, is_model, is_record, resolve, unwrap
@@ -78,7 +78,7 @@ class Type(NamedTuple):
         try:
             value: object = date.fromisoformat(text) if self.cls is date else self.cls(text)
             self.to_text(value)
-        except (ValueError, ArithmeticError):
+        except ValueError, ArithmeticError:
             raise ValueError(f"{text[:40]!r} is not a {self.cls.__name__}") from None
         return value
 
@@ -107,10 +107,7 @@ class Field(NamedTuple):
         return self.name + "_" + re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "_", self.type.cls.__name__).lower()
 
 
-T = typing.TypeVar("T")
-
-
-def new(cls: type[T]) -> T:
+def new[T](cls: type[T]) -> T:
     """Returns the empty message of a class."""
     return build(cls, {f.name: f.zero() for f in fields(cls).values()})
 
@@ -132,6 +129,8 @@ def fields(cls: type) -> dict[int, Field]:
     if not is_record(cls):
         advice = "declare a class with @dataclass, or a BaseModel of pydantic 2"
         raise TypeError(f"{cls!r} is not a message: {advice}; {_USE_JSON}")
+    if hasattr(cls, "__pydantic_model__"):
+        raise TypeError(f"{cls.__name__} is a dataclass of pydantic 1: upgrade to pydantic 2")
     if is_model(cls) and getattr(cls, "model_config").get("extra") == "allow":
         advice = 'replace extra="allow" with a field that is a dict'
         raise TypeError(f"{cls.__name__} cannot store extra fields: {advice}; {_USE_JSON}")
@@ -160,7 +159,7 @@ def _json_field(declared: Attribute, owner: type) -> list[Field]:
         return []
     _, number, _ = _annotation(declared.name, hint, owner)
     rules = [note for note in notes if not (type(note) is int or _marks_json(note) or _required([note]))]
-    inner = typing.Optional[inner] if without_none(outer) else inner
+    inner = cast(type, inner) | None if without_none(outer) else inner
     default = declared.default or annotated_default(hint, owner)
     options = marks[-1] if isinstance(marks[-1], AsJson) else AsJson()
     json = JsonField(inner, rules, default, options._removed_keys, options._partial)
@@ -231,7 +230,7 @@ def _annotated_type(hint: object, notes: list[object], owner: type) -> Type:
 
 
 def _field(name: str, hint: object, owner: type) -> Field:
-    if without_none(hint) is not None:  # Python 3.10 adds Optional to a field whose default is None
+    if without_none(hint) is not None:
         hint = without_none(hint)
         inner, notes = unwrap(hint, owner)
         if notes and without_none(inner) is None:
@@ -256,7 +255,7 @@ def _field(name: str, hint: object, owner: type) -> Field:
 
 
 def _is_union(hint: object) -> bool:
-    return typing.get_origin(hint) in (Union, types.UnionType)
+    return isinstance(hint, types.UnionType)
 
 
 def without_none(hint: object) -> object:

@@ -67,7 +67,7 @@ class Attempt:
         self.redirected = False
         """Whether the function may have followed a 302 or 303."""
 
-    def __enter__(self) -> "Attempt":
+    def __enter__(self) -> Attempt:
         self._token = _current.set(self)
         _running.add(self)
         return self
@@ -125,7 +125,7 @@ class _Plain(HTTPConnection):
     response_class = keepalive.Response
     _parts: list[bytes] | None = None
 
-    def endheaders(self, message_body: "_DataType | None" = None, *, encode_chunked: bool = False) -> None:
+    def endheaders(self, message_body: _DataType | None = None, *, encode_chunked: bool = False) -> None:
         """Writes a small body together with the headers, which saves both sides a wakeup."""
         if not isinstance(message_body, bytes) or len(message_body) > _SMALL_BODY:
             return super().endheaders(message_body, encode_chunked=encode_chunked)
@@ -134,7 +134,7 @@ class _Plain(HTTPConnection):
         self._parts = None
         self.send(b"".join(parts))
 
-    def send(self, data: "_DataType | str") -> None:
+    def send(self, data: _DataType | str) -> None:
         if self._parts is None:
             super().send(data)
         else:
@@ -165,7 +165,7 @@ class _Secure(_Plain, HTTPSConnection):
 
 class _Handler(HTTPHandler, HTTPSHandler):
     def __init__(self) -> None:
-        AbstractHTTPHandler.__init__(self)  # from Python 3.12 on, that of HTTPSHandler loads all certificates
+        AbstractHTTPHandler.__init__(self)  # that of HTTPSHandler loads all certificates
 
     def http_open(self, req: Request) -> HTTPResponse:
         return self._send(req, _Plain(req.host), None)
@@ -200,7 +200,7 @@ def _send_and_keep(req: Request, connection: _Plain, destination: keepalive.Dest
         exchange.connected = True
         if idle.gettimeout() != exchange.timeout:
             idle.settimeout(exchange.timeout)
-    headers = {name.title(): value for name, value in (req.headers | req.unredirected_hdrs).items()}
+    headers = {name.title(): value for name, value in {**req.headers, **req.unredirected_hdrs}.items()}
     chunked = "Transfer-Encoding" in headers
     try:
         connection.request(req.get_method(), req.selector, req.data, headers, encode_chunked=chunked)

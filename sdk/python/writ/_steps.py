@@ -89,19 +89,19 @@ class Next(Generic[R]):
     _handlers: tuple[NamedHandler, ...] = ()
     _reply: object = None
 
-    def otherwise(self, recovery: Recovery[R]) -> "Next[R]":
+    def otherwise(self, recovery: Recovery[R]) -> Next[R]:
         """Names the step that runs if a request is refused or a wait times out. Without one, the saga is undone."""
         return self._with({"otherwise": _name(recovery, Recovery)}, recovery)
 
-    def deadline(self, within: timedelta) -> "Next[R]":
+    def deadline(self, within: timedelta) -> Next[R]:
         """Replaces the saga's deadline with one that is counted from now."""
         return self._with({"deadline": duration("the deadline", within)})
 
-    def label(self, label: str) -> "Next[R]":
+    def label(self, label: str) -> Next[R]:
         """Names the saga for signal and cancel, in an entity that runs several at once. Only the first step can."""
         return self._with({"label": _text("the label", label)})
 
-    def _with(self, fields: wire.Next, *handlers: NamedHandler) -> "Next[R]":
+    def _with(self, fields: wire.Next, *handlers: NamedHandler) -> Next[R]:
         return replace(self, _wire=cast(wire.Next, {**self._wire, **fields}), _handlers=self._handlers + handlers)
 
 
@@ -186,7 +186,7 @@ class Callee(Generic[C, R]):
             return Request(request, (undo,))
         return Request(request)
 
-    def _destination(self) -> "ForeignCommand[C, R]":
+    def _destination(self) -> ForeignCommand[C, R]:
         raise NotImplementedError
 
 
@@ -199,7 +199,7 @@ class ForeignCommand(Callee[C, R]):
     reply: type[R]
     _package: str
 
-    def _destination(self) -> "ForeignCommand[C, R]":
+    def _destination(self) -> ForeignCommand[C, R]:
         return self
 
 

@@ -3,22 +3,19 @@
 import asyncio
 import os
 from collections.abc import AsyncGenerator, Awaitable
-from typing import TypeVar
 
 from . import _dial as dial
 from ._retry import MAX_IDLE, Call, Node, Response, TransportError
 from ._tls import context_of
 
-T = TypeVar("T")
-
 _PIECE_BYTES = 1 << 16
 
 
-async def within(timeout: float, operation: Awaitable[T], sent: bool = True) -> T:
+async def within[T](timeout: float, operation: Awaitable[T], sent: bool = True) -> T:
     """Awaits I/O, and turns its failures and malformed responses into a TransportError."""
     try:
         return await asyncio.wait_for(operation, timeout)
-    except (OSError, EOFError, ValueError, asyncio.TimeoutError, asyncio.LimitOverrunError) as error:
+    except (TimeoutError, OSError, EOFError, ValueError, asyncio.LimitOverrunError) as error:
         raise TransportError(error, sent) from error
 
 
@@ -36,7 +33,7 @@ class Connection:
         self._buffer = bytearray()
 
     @classmethod
-    async def open(cls, openings: "dial.Openings[Connection]", call: Call[T], node: Node, wait: float) -> "Connection":
+    async def open[T](cls, openings: dial.Openings[Connection], call: Call[T], node: Node, wait: float) -> Connection:
         """Connects to a node, unless a slow connection of the call's earlier attempts is ready first."""
         try:
             connection = await openings.open_async(asyncio.ensure_future(cls._connect(node)), wait)
@@ -46,7 +43,7 @@ class Connection:
         return connection
 
     @classmethod
-    async def _connect(cls, node: Node) -> "Connection":
+    async def _connect(cls, node: Node) -> Connection:
         tls = context_of(node.tls) if node.tls else None
         addresses = await dial.resolve_node_async(node.host, node.port)
         sock, peer = await within(dial.CONNECT_TIMEOUT, dial.race_async(addresses), sent=False)
@@ -62,11 +59,11 @@ class Connection:
         closed = self._reader.at_eof() or self._writer.is_closing()
         return not closed and self._left == 0 and self._headers.get("connection", "").lower() != "close"
 
-    async def exchange(self, call: Call[T]) -> Response:
+    async def exchange[T](self, call: Call[T]) -> Response:
         await self.send(call)
         return await self.read()
 
-    async def send(self, call: Call[T]) -> None:
+    async def send[T](self, call: Call[T]) -> None:
         """Sends a request, and reads the status and the headers of its response."""
         request, node = call.request, self.node
         body = request.body or b""
@@ -155,7 +152,7 @@ class Pools:
     """Keeps a pool for each event loop and process, because a connection works only in the one that opened it."""
 
     def __init__(self) -> None:
-        self._pools: dict[tuple[int, asyncio.AbstractEventLoop], tuple[Pool, AsyncGenerator[None, None]]] = {}
+        self._pools: dict[tuple[int, asyncio.AbstractEventLoop], tuple[Pool, AsyncGenerator[None]]] = {}
 
     async def of_running_loop(self) -> Pool:
         owner = os.getpid(), asyncio.get_running_loop()
@@ -169,7 +166,7 @@ class Pools:
         return self._pools[owner][0]
 
 
-async def _close_with_loop(pool: Pool) -> AsyncGenerator[None, None]:
+async def _close_with_loop(pool: Pool) -> AsyncGenerator[None]:
     """Closes a pool while that is still possible: a loop finishes its generators just before it closes."""
     pid = os.getpid()
     try:

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import closing
 from datetime import datetime
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 from uuid import UUID
 
 from . import _dial as dial
@@ -20,10 +20,6 @@ from ._retry import MAX_IDLE, MAX_SILENCE, Call, Cluster, Node, Request, Respons
 from ._tls import TlsFiles, context_of
 from ._token import TokenSource
 
-S = TypeVar("S")
-C = TypeVar("C")
-T = TypeVar("T")
-U = TypeVar("U")
 _IO_ERRORS = (OSError, http.client.HTTPException)
 
 
@@ -56,7 +52,7 @@ class Client:
         self._timeout = timeout
         self._pool = _Pool()
 
-    def __enter__(self) -> "Client":
+    def __enter__(self) -> Client:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -88,7 +84,7 @@ class Client:
         """
         return self._run(requests.submit(kind, id, command, fields, key, issued_at, if_version), timeout)
 
-    def call(
+    def call[S, C, T](
         self,
         command: Command[S, C, T],
         id: str,
@@ -106,37 +102,36 @@ class Client:
         )
         return self._run_as(request, lambda outcome: command.kind._decode(command.reply, outcome.reply), timeout)
 
-    def ask(self, query: Query[S, C, T], id: str, message: C, *, stale: bool = False) -> T:
+    def ask[S, C, T](self, query: Query[S, C, T], id: str, message: C, *, stale: bool = False) -> T:
         """Runs a query that an App declares, and returns its typed reply."""
         request = requests.query(query.kind.name, id, requests.name_of(message.__class__), None, None, stale)
         return self._run_as(
             requests.typed(request, message), lambda reply: query.kind._decode(query.reply, reply.value)
         )
 
-    def get(self, kind: Kind[S], id: str, *, stale: bool = False) -> S:
+    def get[S](self, kind: Kind[S], id: str, *, stale: bool = False) -> S:
         """Returns the typed state of an entity whose kind an App declares."""
         return (self.get_versioned(kind, id, stale=stale))[0]
 
-    def get_versioned(self, kind: Kind[S], id: str, *, stale: bool = False) -> tuple[S, int]:
+    def get_versioned[S](self, kind: Kind[S], id: str, *, stale: bool = False) -> tuple[S, int]:
         """Is like get, and also returns the version, for if_version."""
         request = requests.typed(requests.read(kind.name, id, None, stale))
         return self._run_as(request, lambda reply: (kind._decode(kind.state, reply.value), reply.version))
 
-    def states(self, kind: Kind[S], where: Selection = Selection()) -> Iterator[tuple[str, S]]:
+    def states[S](self, kind: Kind[S], where: Selection = Selection()) -> Iterator[tuple[str, S]]:
         """Is like list for a kind that an App declares, and yields each entity's id and typed state."""
         token = None
         while token != "":
             request = requests.typed(requests.page(kind.name, where, True, 1000, token))
             found, token = self._run_as(request, lambda page: (kind._decode_states(page[0]), page[1]))
-            for pair in found:
-                yield pair
+            yield from found
 
-    def journal(self, kind: Kind[S], id: str, journal: Journal[T]) -> Iterator[T]:
+    def journal[S, T](self, kind: Kind[S], id: str, journal: Journal[T]) -> Iterator[T]:
         """Yields the events in an entity's journal, oldest first."""
         for entry in self.journal_entries(kind, id, journal):
             yield entry.event
 
-    def journal_entries(
+    def journal_entries[S, T](
         self,
         kind: Kind[S],
         id: str,
@@ -153,13 +148,12 @@ class Client:
         """
         while True:
             page = self.journal_page(kind, id, journal, cursor=cursor, from_sequence=from_sequence, page_size=page_size)
-            for entry in page.entries:
-                yield entry
+            yield from page.entries
             if not page.entries:
                 return
             cursor = page.cursor
 
-    def journal_page(
+    def journal_page[S, T](
         self,
         kind: Kind[S],
         id: str,
@@ -213,7 +207,7 @@ class Client:
 
     def watch(
         self, kind: str, id: str | None = None, *, cursor: str | None = None, existing: bool = False
-    ) -> Generator[Changes, None, None]:
+    ) -> Generator[Changes]:
         """Yields the changes to a kind or to one entity, and reconnects where it stopped.
 
         With existing, it starts with all entities. An idle stream yields empty batches.
@@ -231,10 +225,10 @@ class Client:
                     pauses = watch.call.failed(error)
                 _sleep(pauses)
 
-    def _run(self, request: Request[T], timeout: float | None = None) -> T:
+    def _run[T](self, request: Request[T], timeout: float | None = None) -> T:
         return self._run_as(request, lambda result: result, timeout)
 
-    def _run_as(self, request: Request[T], convert: Callable[[T], U], timeout: float | None = None) -> U:
+    def _run_as[T, U](self, request: Request[T], convert: Callable[[T], U], timeout: float | None = None) -> U:
         call = Call(self._cluster, request, self._timeout if timeout is None else timeout)
         openings: dial.Openings[_Connection] = dial.Openings()
         with closing(openings):
@@ -249,7 +243,7 @@ class Client:
                     return call.decode(convert, result[0])
                 _sleep(call.refused(response))
 
-    def _attempt(self, call: Call[T], openings: "dial.Openings[_Connection]") -> Response:
+    def _attempt[T](self, call: Call[T], openings: dial.Openings[_Connection]) -> Response:
         node, limit = call.begin()
         idle = None if call.needs_new_connection else self._pool.take(node)
         connection = idle or _open(openings, call, node, limit)
@@ -330,14 +324,14 @@ def _is_open(connection: http.client.HTTPConnection) -> bool:
     connection.sock.settimeout(0)
     try:
         connection.sock.recv(1)
-    except (BlockingIOError, ssl.SSLWantReadError):
+    except BlockingIOError, ssl.SSLWantReadError:
         return True
     except OSError:
         pass
     return False
 
 
-def _open(openings: dial.Openings[_Connection], call: Call[T], node: Node, timeout: float) -> _Connection:
+def _open[T](openings: dial.Openings[_Connection], call: Call[T], node: Node, timeout: float) -> _Connection:
     try:
         connection = openings.open(lambda: _connect(node), timeout)
     except OSError as error:
@@ -357,7 +351,7 @@ def _connect(node: Node) -> _Connection:
     return _Connection(node, peer, connection)
 
 
-def _send(connection: _Connection, call: Call[T], timeout: float) -> http.client.HTTPResponse:
+def _send[T](connection: _Connection, call: Call[T], timeout: float) -> http.client.HTTPResponse:
     request, client = call.request, connection.http
     try:
         client.sock.settimeout(timeout)

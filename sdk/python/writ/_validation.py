@@ -5,7 +5,7 @@ import functools
 import warnings
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import NamedTuple, TypeVar, cast
+from typing import NamedTuple, cast
 
 from ._classes import annotated_default, attributes, construct, initialize, is_pydantic, obstacle, shallow_copy
 from ._codec import FieldError, check_required, copy_hidden, decode_input, encode_attribute, handed_over
@@ -16,8 +16,6 @@ from ._legacy import refuses_own_mask
 from ._schema import Field, fields
 from ._values import difference, same
 from ._warning import warn
-
-T = TypeVar("T")
 
 _SET_OPTION = "give the App the option apply_validators=True"
 _warned: set[tuple[type, str]] = set()
@@ -45,7 +43,7 @@ def _layout(cls: type) -> _Layout:
     )
 
 
-def validated(cls: type[T], data: bytes, strict: bool, apply: bool = False) -> T:
+def validated[T](cls: type[T], data: bytes, strict: bool, apply: bool = False) -> T:
     """Decodes a command or query, and raises Invalid if its class refuses it."""
     try:
         message = decode_input(cls, data)
@@ -60,7 +58,7 @@ def validated(cls: type[T], data: bytes, strict: bool, apply: bool = False) -> T
         raise Invalid(error.field, error.problem) from None
 
 
-def reapproved(message: T, strict: bool) -> T:
+def reapproved[T](message: T, strict: bool) -> T:
     """Applies the validators to a command that was accepted earlier. They can no longer refuse it."""
     try:
         return handed_over(_approved(_clone(message), "", strict))
@@ -94,7 +92,7 @@ def _check(message: object, sent: object, path: str, strict: bool) -> None:
         _warn(message, "validate", f"{problem}: {_SET_OPTION}")
 
 
-def _approved(message: T, path: str, strict: bool) -> T:
+def _approved[T](message: T, path: str, strict: bool) -> T:
     """Validates a message, innermost first, and returns it with the results that can be applied."""
     cls: type = message.__class__
     _replace_nested(message, lambda name, item: _approved(item, f"{path}{name}.", strict))
@@ -168,7 +166,7 @@ def _revalidated(message: object, values: dict[str, object]) -> object:
     return None
 
 
-def _constructed(message: T) -> T:
+def _constructed[T](message: T) -> T:
     """Returns a copy of a message on which its constructor has run. What that does not set stays as it is."""
     cls: type = message.__class__
     result, defaulted = _clone(message), _layout(cls).defaulted
@@ -209,7 +207,7 @@ def _check_members(message: object, path: str) -> None:
                     raise FieldError(path + field.name, f"must be one of {', '.join(members)}")
 
 
-def as_stored(message: T) -> T:
+def as_stored[T](message: T) -> T:
     """Gives a reply or state the attributes that its constructors derive. They cannot change or refuse its fields."""
     cls: type = message.__class__
     if _needs_validation(cls):
@@ -220,7 +218,7 @@ def as_stored(message: T) -> T:
     return message
 
 
-def initialized(message: T) -> T:
+def initialized[T](message: T) -> T:
     """Runs the constructors of a reply or state, innermost first, and keeps their changes."""
     cls: type = message.__class__
     if _needs_validation(cls):
@@ -282,14 +280,14 @@ def _arguments(message: object) -> dict[str, object]:
     return values
 
 
-def _with(message: T, values: dict[str, object]) -> T:
+def _with[T](message: T, values: dict[str, object]) -> T:
     changed = shallow_copy(message)
     for name, value in values.items():
         object.__setattr__(changed, name, value)
     return changed
 
 
-def _clone(message: T) -> T:
+def _clone[T](message: T) -> T:
     """Copies a message, and everything in its fields that a validator could change in place."""
     clone, layout = shallow_copy(message), _layout(cast(type, message.__class__))
     for name in layout.names:

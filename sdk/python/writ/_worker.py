@@ -113,13 +113,13 @@ class Worker:
         self._watchdog = _Watchdog()
         self._debugged = False  # set once a handler has waited in a debugger
 
-    def __enter__(self) -> "Worker":
+    def __enter__(self) -> Worker:
         return self
 
     def __exit__(self, *_: object) -> None:
         self.stop()
 
-    async def __aenter__(self) -> "Worker":
+    async def __aenter__(self) -> Worker:
         return self
 
     async def __aexit__(self, *_: object) -> None:

@@ -3,8 +3,7 @@
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta, timezone
-from typing import TypeVar
+from datetime import UTC, datetime, timedelta
 
 from . import _protocol as wire
 from ._app import App
@@ -19,9 +18,6 @@ from ._schema import full_name
 
 __all__ = ["Runtime", "Started", "World", "explore_failures", "find_binary"]
 
-S = TypeVar("S")
-C = TypeVar("C")
-R = TypeVar("R")
 
 _MAX_MESSAGES = 100_000
 
@@ -52,7 +48,7 @@ class World:
     """
 
     def __init__(
-        self, app: App, now: datetime = datetime(2030, 1, 1, tzinfo=timezone.utc), *, check_limits: bool = True
+        self, app: App, now: datetime = datetime(2030, 1, 1, tzinfo=UTC), *, check_limits: bool = True
     ) -> None:
         app.manifest()
         self._check_limits = check_limits
@@ -65,7 +61,7 @@ class World:
         self._sinks: dict[tuple[str, str], Callable[[bytes], wire.RawAnswer]] = {}
         self._sent: list[wire.Emission] = []
 
-    def call(self, command: Command[S, C, R], id: str, message: C, *, key: str | None = None) -> R:
+    def call[S, C, R](self, command: Command[S, C, R], id: str, message: C, *, key: str | None = None) -> R:
         """Sends a command, and raises what Client.call would. For a deferred reply, it lets time pass."""
         packed = pack(message, self._app.name)
         name = repr((command.kind.name, id, packed["type"], len(self._commands) if key is None else key))
@@ -87,7 +83,7 @@ class World:
             self._fire(2**63)
         return _reply(command.reply, self._outcomes[name])
 
-    def ask(self, query: Query[S, C, R], id: str, message: C) -> R:
+    def ask[S, C, R](self, query: Query[S, C, R], id: str, message: C) -> R:
         """Runs a query, and returns its reply."""
         step: wire.Step = {"handler": "query", "message": pack(message, self._app.name)}
         result = _answered(self._run(_Message(query.kind.name, id, step)))
@@ -95,21 +91,21 @@ class World:
             raise WritError("INVALID", f"{rejection['reason']}: {rejection['message']}")
         return unmarshal(query.reply, result["reply"])
 
-    def get(self, kind: Kind[S], id: str) -> S:
+    def get[S](self, kind: Kind[S], id: str) -> S:
         """Returns an entity's state."""
         return unmarshal(kind.state, self._entity(kind.name, id).state or b"")
 
-    def journal(self, kind: Kind[S], id: str, journal: Journal[C]) -> list[C]:
+    def journal[S, C](self, kind: Kind[S], id: str, journal: Journal[C]) -> list[C]:
         """Returns the entries of an entity's journal, oldest first."""
         return [unmarshal(journal.event, data) for data in self._entity(kind.name, id).journals.get(journal.name, [])]
 
-    def sent(self, to: str, message: type[C]) -> list[C]:
+    def sent[C](self, to: str, message: type[C]) -> list[C]:
         """Returns the events of one type that were delivered to a sink, or to a kind outside the app."""
         name = full_name(message, self._app.name)
         own = (e["message"] for e in self._sent if e["to"]["kind"] == to)
         return [unmarshal(message, packed["data"]) for packed in own if packed["type"] == name]
 
-    def answer(self, sink: Sink[S, C, R], receiver: Callable[[C], R]) -> None:
+    def answer[S, C, R](self, sink: Sink[S, C, R], receiver: Callable[[C], R]) -> None:
         """Plays the external system behind a sink. The receiver declines a request by raising Reject."""
 
         def respond(data: bytes) -> wire.RawAnswer:
@@ -281,7 +277,7 @@ def _answered(result: wire.Result) -> wire.Result:
     return result
 
 
-def _reply(cls: type[R], outcome: bytes | wire.Rejection | OutcomeUnknownError) -> R:
+def _reply[R](cls: type[R], outcome: bytes | wire.Rejection | OutcomeUnknownError) -> R:
     if isinstance(outcome, bytes):
         return unmarshal(cls, outcome)
     if isinstance(outcome, OutcomeUnknownError):

@@ -227,8 +227,9 @@ class Python(unittest.TestCase):
         self.assertEqual([item.data for item in stored.items], ['"member"', '"owner"'])
 
     def test_objects_that_cannot_be_told_apart_keep_their_text(self) -> None:
-        frozen, nobody = create_model("Frozen", __base__=Member, __cls_kwargs__={"frozen": True}), Member(
-            user=0, role=""
+        frozen, nobody = (
+            create_model("Frozen", __base__=Member, __cls_kwargs__={"frozen": True}),
+            Member(user=0, role=""),
         )
         shared = Annotated[Member, pydantic.AfterValidator(lambda member: member if member.user < 7 else nobody)]
         for hint, items in (frozenset[frozen], OWNER), (list[shared], f"{OWNER},{OWNER.replace('7', '8')}"):
