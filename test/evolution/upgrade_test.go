@@ -33,28 +33,6 @@ func untypedLibraries(t *testing.T) string {
 	return dir
 }
 
-// TestTypeScriptLibrariesServeEachOthersManifests upgrades the library of an app whose code stays the same.
-func TestTypeScriptLibrariesServeEachOthersManifests(t *testing.T) {
-	if os.Getenv("WRIT_LONG") == "" {
-		t.Skip("it compiles two libraries: run make long")
-	}
-	t.Parallel()
-	with := func(root string) []string {
-		library := t.TempDir()
-		compileLibrary(t, root, library)
-		return []string{tool(t, "node"), "testdata/shop.mjs", library}
-	}
-	c, old, next := startCluster(t), with(untypedLibraries(t)), with("../..")
-	c.expect(0)(c.deploy("", old))
-	stop := c.start(next)
-	c.expect(200)(c.call("order/a/Order", `{"total":1}`))
-	stop()
-	c.start(old)
-	c.expect(0, "0 breaking changes, 2 warnings", `the index "total" change`, "is at version")(c.deploy("--wait 1m", next))
-	c.expect(200)(c.call("order/a/Order", `{"total":0}`))
-	c.expect(400, "total: must be between")(c.call("order/a/Order", `{"total":"9007199254740993"}`))
-}
-
 // TestLifeOfAnApp upgrades an app's library, and then changes its types.
 func TestLifeOfAnApp(t *testing.T) {
 	if testing.Short() {

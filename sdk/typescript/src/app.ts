@@ -1,5 +1,5 @@
 /** An app: the kinds that are deployed together, their manifest, and the running of their tasks. */
-import { canonical, sorted } from "./canonical.js";
+import { canonical } from "./canonical.js";
 import { Changes } from "./changes.js";
 import { type Declared, checkResult } from "./checks.js";
 import { marshal, unmarshal } from "./codec.js";
@@ -8,9 +8,9 @@ import { failure } from "./failure.js";
 import { step as jsonStep } from "./jsonfield.js";
 import { Definition, Kind, type KindOptions, SinkDefaults } from "./kind.js";
 import { Limits } from "./limits.js";
-import { STRAY_PROMISE, isLoose, misbehave, warn, watchPromises, watchRequests } from "./mistakes.js";
+import { STRAY_PROMISE, isLoose, misbehave, watchPromises, watchRequests } from "./mistakes.js";
 import { EMPTY, type Host, type RawCall, type Result, type Task, compare, succeeded } from "./protocol.js";
-import { formerProtoFiles, protoFiles } from "./protos.js";
+import { protoFiles } from "./protos.js";
 import { marshalOver } from "./rebuilt.js";
 import { Enum, type Fields, Message, type RequiredNames, type Types, declaredTypes } from "./schema.js";
 import { ForeignCommand, type StepQuery, stepQuery } from "./steps.js";
@@ -23,6 +23,25 @@ const MAX_TASK_MS = 250;
 /** A message without fields, for a reply that says nothing. */
 export const Empty = new Message<Record<never, never>>("google.protobuf.Empty", {});
 
+/** The options of an App. */
+export interface AppOptions {
+  /** The destinations of events other than the app's own kinds and declared sinks. */
+  emitsTo?: readonly string[] | undefined;
+  /** Only the library reads this, to refuse false. */
+  strict?: true | undefined;
+  /** Only the library reads this, to refuse false. */
+  applyValidators?: true | undefined;
+  /** Only the library reads this, to refuse false. */
+  plainDecimals?: true | undefined;
+}
+
+// These options of version 0.13.0 can no longer be turned off.
+const ALWAYS_ON = {
+  strict: "every app is strict: remove the option, run your tests, and correct the handlers that fail",
+  applyValidators: "handlers always get what their schemas return: remove the option, and the transforms that must not apply",
+  plainDecimals: "sinks always send decimals without an exponent: remove the option",
+};
+
 /** A set of kinds. Its name is the protobuf package of their messages, such as "bank.v1". */
 export class App {
   /** Only the library uses this. */
@@ -31,15 +50,10 @@ export class App {
   private readonly plainDecimals = new SinkDefaults({ plain_decimals: true });
   private declared: Declared = { messages: new Set(), destinations: new Set() }; // by the latest manifest
 
-  /**
-   * emitsTo names the destinations of events other than the app's own kinds and declared sinks. strict makes a likely
-   * mistake fail its handler. Otherwise it causes a warning. plainDecimals gives the setting plain_decimals to all declared
-   * sinks, so that they send "1000" instead of "1.0E+3". applyValidators gives handlers the values that their schemas return.
-   */
-  constructor(readonly name: string, private readonly options: { emitsTo?: readonly string[] | undefined; strict?: boolean | undefined; plainDecimals?: boolean | undefined; applyValidators?: boolean | undefined } = {}) {}
-
-  get strict(): boolean {
-    return this.options.strict ?? false;
+  constructor(readonly name: string, private readonly options: AppOptions = {}) {
+    for (const [option, advice] of Object.entries(ALWAYS_ON)) {
+      if (!(Reflect.get(options, option) ?? true)) throw new TypeError(`${option} cannot be false, because ${advice}`);
+    }
   }
 
   /** Declares a message. A name with dots is a full name, for a message of another package. */
@@ -57,7 +71,7 @@ export class App {
   /** Declares a kind, whose state is a message. */
   kind<S extends object>(name: string, state: Message<S>, options: KindOptions = {}): Kind<S> {
     if (this.definitions.has(name)) throw new TypeError(`the app already has a kind ${name}`);
-    const definition = new Definition(name, state, options, this.strict, this.options.applyValidators);
+    const definition = new Definition(name, state, options);
     if (this.options.plainDecimals) definition.sinkDefaults = this.plainDecimals;
     this.definitions.set(name, definition);
     return new Kind(name, state, definition);
@@ -77,7 +91,8 @@ export class App {
 
   /** Returns the line of JSON that "writ deploy" stores. Its hash identifies this version of the app. */
   manifest(): string {
-    return JSON.stringify(canonical(JSON.parse(this.describe(sorted, protoFiles(this.types())))));
+    const protos = protoFiles(this.types()), kinds = Array.from(this.definitions.values(), (kind) => kind.manifest());
+    return JSON.stringify(canonical(JSON.parse(JSON.stringify({ app: this.name, protos, emits_to: this.options.emitsTo, kinds }))));
   }
 
   /** Runs the handlers for a cluster until SIGTERM or Ctrl-C. It needs Node.js. */
@@ -88,11 +103,8 @@ export class App {
   /** Is like run, but returns the running worker and leaves signals alone. */
   start(options: WorkerOptions = {}): Promise<Worker> {
     this.checkFunctions();
-    const protos = formerProtoFiles(this.types());
-    const former = protos ? [this.describe(sorted, protos), this.describe((entries) => [...entries], protos)] : [];
-    const manifests = { current: this.manifest(), former: [...new Set(former)] };
     const limits = new Limits([...this.definitions].flatMap(([kind, { limits }]) => limits.map((limit) => ({ kind, ...limit }))));
-    return Worker.start(this.name, manifests, (task, host) => this.runTask(task, host), (call) => this.runCall(call), limits, options, this.strict);
+    return Worker.start(this.name, this.manifest(), (task, host) => this.runTask(task, host), (call) => this.runCall(call), limits, options);
   }
 
   /** Only the library uses this. */
@@ -122,9 +134,8 @@ export class App {
           const fail = (wrong: boolean) => void (wrong && index < results.length && results.splice(index, Infinity, stray));
           for (const promise of promises) promise.catch(() => undefined); // an unhandled rejection would end the process
           if (!result.need && !result.error) {
-            if (checks) checks.push(misbehave(promises, () => this.effects(ended), step.message.type, this.strict).then(fail));
-            else if (this.strict) result = stray;
-            else warn(step.message.type, STRAY_PROMISE);
+            if (checks) checks.push(misbehave(promises, () => this.effects(ended), step.message.type).then(fail));
+            else result = stray;
           }
         }
         results.push(result);
@@ -168,8 +179,7 @@ export class App {
     const state = (turn.state = unmarshal(kind.state, stored));
     let { result } = turn;
     try {
-      const name = saga ? `${message.type} ${saga.step}` : message.type;
-      const reply = watchRequests(name, result, () => handler(new Context(turn), state, message.data ?? EMPTY)) ?? undefined;
+      const reply = watchRequests(result, () => handler(new Context(turn), state, message.data ?? EMPTY)) ?? undefined;
       if (turn.changes.length > 0) result.entries = turn.changes;
       if (role === "query") {
         const changed = Object.keys(result).filter((name) => name !== "logs");
@@ -203,11 +213,6 @@ export class App {
     const types = declaredTypes([...this.messages, ...kinds.flatMap((kind) => [...kind.messages])]);
     this.declared = { messages: new Set(types.keys()), destinations: new Set([...this.definitions.keys(), ...(emitsTo ?? [])]) };
     return types;
-  }
-
-  private describe(arrange: <E>(entries: readonly E[]) => E[], protos: Record<string, string>): string {
-    const kinds = [...this.definitions.values()], { emitsTo } = this.options;
-    return JSON.stringify({ app: this.name, protos, emits_to: emitsTo && arrange(emitsTo), kinds: arrange(kinds.map((kind) => kind.manifest(arrange))) });
   }
 
   private qualify(name: string): string {

@@ -186,9 +186,6 @@ export class Call {
     const timeLeft = () => this.deadline - performance.now();
     this.renewed = renews && (await this.cluster.tokens.renewed(this.token, timeLeft(), this.options.signal)) && timeLeft() > LAST_ATTEMPT_MS;
     if (this.renewed) return;
-    if (String(body?.detail).startsWith('parameter "encoding"')) {
-      return this.retry({ reason: "NOT_EXECUTED", detail: `${this.node()} is of version 0.4.0: upgrade the nodes before the library` }, true);
-    }
     if (!body?.reason || (body.executed !== "no" && body.executed !== "unknown")) {
       this.doubt(true); // a proxy may have passed the request on before it failed
       this.unanswered();
@@ -219,7 +216,7 @@ export class Call {
     return this.retry({ reason: "", detail }, this.untrusted.size < this.cluster.nodes.length);
   }
 
-  /** Throws if the response belongs to another request. A node of version 0.4.0 does not say. */
+  /** Throws if the response belongs to another request. An error or a proxy's response may not say. */
   private checkSubject({ headers }: Response): void {
     const named = ["Writ-Entity", "Writ-Key"].map((name) => decodeURIComponent(headers.get(name) ?? ""));
     if (named[0] && named.some((text, i) => text !== this.request.subject?.[i])) throw new Error("the response belongs to another request");

@@ -2,7 +2,7 @@
 import { type Json, type JsonObject, isObject } from "./json.js";
 
 /** Sorts entries by a key, which by default is their JSON. */
-export function sorted<E>(entries: readonly E[], key: (entry: E) => unknown = (entry) => entry): E[] {
+function sorted<E>(entries: readonly E[], key: (entry: E) => unknown = (entry) => entry): E[] {
   return entries.map((entry) => [JSON.stringify(key(entry)), entry] as const).sort(([a], [b]) => Number(a > b) - Number(a < b)).map(([, entry]) => entry);
 }
 

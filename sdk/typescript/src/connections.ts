@@ -1,4 +1,4 @@
-/** Keeps one connection to each node, and offers them one manifest. */
+/** Keeps one connection to each node. */
 import type { Calls } from "./calls.js";
 import type { Cluster } from "./cluster.js";
 import { dial, hedge, suspect } from "./dial.js";
@@ -21,8 +21,6 @@ const TICK_MS = 100;
 interface View { link: Link; current: boolean; nodes: Map<string, string> }
 
 export class Connections {
-  /** Suppresses the warning that the manifest is not current. */
-  quiet = false;
   private stopping = false;
   private stoppedAt = 0;
   private finished = false;
@@ -39,13 +37,8 @@ export class Connections {
     for (const url of cluster.nodes) this.spawn(url, () => this.keep(url, "", url));
   }
 
-  /** Whether a node has said that the manifest is not the current one. */
-  get outdated(): boolean {
-    return [...this.views.values()].some(({ current }) => !current);
-  }
-
   get ready(): boolean {
-    return this.views.size > 0 && !this.stopping && !this.outdated && this.missing() === 0;
+    return this.views.size > 0 && !this.stopping && [...this.views.values()].every(({ current }) => current) && this.missing() === 0;
   }
 
   /** Takes no more work. The connections stay, and are renewed, while a call or a result is wanted. */
@@ -147,13 +140,13 @@ export class Connections {
     if (tokens.absence) throw new Error(tokens.absence);
     let token = tokens.value;
     const takesCalls = !this.stopping, link = await this.connect(url, seed, !takesCalls, token);
-    let id = "", takeovers = false, reports = false, renewals = false, refusal = "";
+    let id = "", refusal = "";
     const status = () => this.calls.status(link, id, this.missing() === 0);
     const report = () => {
       if (!id) return;
-      const room = reports && this.calls.limits.frame(link);
+      const room = this.calls.limits.frame(link);
       if (room) link.report(room);
-      if (renewals && tokens.latest() !== token) {
+      if (tokens.latest() !== token) {
         token = tokens.value;
         link.send(encodeFrame({ type: "renew", token }));
       }
@@ -167,9 +160,6 @@ export class Connections {
         const frame = await link.receive();
         if (frame.done) this.calls.committed(link, frame.done);
         if (frame.type === "ping") {
-          takeovers = frame.takeovers === true;
-          reports = frame.reports === true;
-          renewals = frame.renewals === true;
           if (frame.reason && frame.reason !== refusal) console.error(`writ: ${url} does not accept the new token yet: ${frame.reason}`);
           refusal = frame.reason ?? "";
           const first = !id;
@@ -178,10 +168,10 @@ export class Connections {
           const nodes = new Map((frame.nodes ?? []).filter((node) => node.address).map((node) => [`${new URL(url).protocol}//${node.address}`, node.id]));
           if (first ? !this.views.has(id) : this.views.get(id)?.link === link) this.views.set(id, { link, current: frame.current === true, nodes });
           report();
-          link.send(encodeFrame({ type: "pong", status: takeovers ? { ...status(), orphans: this.calls.latestOrphans() } : undefined }));
+          link.send(encodeFrame({ type: "pong", status: { ...status(), orphans: this.calls.latestOrphans() } }));
           for (const [address, node] of nodes) this.spawn(address, () => this.keep(address, node, seed));
           idle = frame.current ? 0 : idle + 1;
-          if (idle === 2 && !this.quiet && !this.stopping) console.error(`writ: ${url} sends no tasks, because this version is not current: run "writ deploy"`);
+          if (idle === 2 && !this.stopping) console.error(`writ: ${url} sends no tasks, because this version is not current: run "writ deploy"`);
         } else if (frame.type === "tasks") {
           link.send(await this.work(frame, link));
         } else if (frame.type === "call" && frame.call) {
@@ -190,7 +180,7 @@ export class Connections {
           if (this.views.get(id)?.link === link) this.calls.claim(link, frame);
           else link.send(encodeFrame({ type: "gone", number: frame.number })); // a duplicate is about to close
         } else if (frame.type === "unwanted" || frame.type === "fetch" || frame.type === "release") {
-          if (!this.calls.obey(link, frame) && takeovers) link.send(encodeFrame({ type: "gone", number: frame.number, status: status() }));
+          if (!this.calls.obey(link, frame)) link.send(encodeFrame({ type: "gone", number: frame.number, status: status() }));
         } else if (frame.type === "dismiss") {
           this.calls.dismiss(frame);
         } else if (frame.type === "bye") {

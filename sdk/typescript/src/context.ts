@@ -198,7 +198,7 @@ export class Turn {
     const pages = (this.task.pages ?? []).filter((p) => p.table === table);
     const page = pages.find((p) => (to ? compare(p.from ?? EMPTY, to) < 0 && (!p.to || compare(to, p.to) <= 0) : !p.to));
     if (page) return page;
-    for (const p of pages.sort((a, b) => compare(a.from ?? EMPTY, b.from ?? EMPTY))) { // a node of 0.4.0 reads only forwards
+    for (const p of pages.sort((a, b) => compare(a.from ?? EMPTY, b.from ?? EMPTY))) { // a node refuses a from that it has already sent
       if (p.to && compare(p.from ?? EMPTY, from) <= 0 && compare(from, p.to) < 0) from = p.to;
     }
     return this.abort({ table, from, reverse: true, to });
@@ -249,7 +249,6 @@ export class Context {
   /** Sends an event to an entity or a sink. A key names the external effect that the event stands for. */
   emit<E extends object>(to: Destination, id: string, type: Message<E>, event: Given<E>, keyOrOptions?: string | EmitOptions): void {
     const { key, deadline, newChain } = emitOptions(keyOrOptions);
-    if (deadline && !this.turn.task.deadlines) throw new TypeError("a deadline needs a request to a sink, and nodes of version 0.6.0 or later");
     const emission: Emission = { to: address(to, id), message: pack(type, event), key: key === undefined ? key : text("the key", key) };
     if (deadline) emission.deadline = Math.max(1, micros(deadline));
     if (newChain) emission.new_chain = true;

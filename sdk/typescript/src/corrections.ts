@@ -1,5 +1,6 @@
 /** Compares a message with what its schema has returned, field by field. */
 import { decodeFor, invalidField, marshal } from "./codec.js";
+import { step } from "./jsonfield.js";
 import { type Path, change, partOf } from "./jsontext.js";
 import { compare } from "./protocol.js";
 import { type Field, Message, jsonOf } from "./schema.js";
@@ -92,6 +93,7 @@ class Comparison implements Corrections {
     const unread = isMap(input) && !isMap(output) && keysOf(input).some((key) => get(output, key) === undefined);
     const data = unread || dropsFields(field, sent, output) ? undefined : orUndefined(() => encode(declared(only, name, output)));
     if (!data || invalidField(only, data)) return void this.misfits.push(path);
+    step.generated ||= sent === undefined; // a default may differ between the two runs of World
     const before = orUndefined(() => encode(sent));
     if (!before || compare(data, before) !== 0) this.changes.push({ path, field: place, value: get(decodeFor("received", only, data), name) });
   }

@@ -5,6 +5,7 @@ export type { Json } from "./json.js";
 export * from "./types.js";
 
 export { App, Empty } from "./app.js";
+export type { AppOptions } from "./app.js";
 export { marshal, unmarshal } from "./codec.js";
 export { Ignore, Invalid, NotYet, Reject } from "./context.js";
 export type { Context, EmitOptions, Journal, Table, TimerOptions } from "./context.js";

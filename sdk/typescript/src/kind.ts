@@ -1,13 +1,13 @@
 /** Declares a kind: its state, its handlers and its options. */
 import { marshal, received } from "./codec.js";
-import { Context, type EmitOptions, Journal, Reject, Table, pack, text } from "./context.js";
+import { type Context, type EmitOptions, Journal, Reject, Table, pack, text } from "./context.js";
 import { checkCalendar } from "./cron.js";
 import { type NumberedCall, type RunCall, type SinkFunction, runnerOf } from "./functions.js";
-import { checkReply, checkReturned, checkSagaReply } from "./mistakes.js";
+import { checkReply, checkReturned } from "./mistakes.js";
 import { EMPTY, type Packed, type RawAnswer, type Rejection } from "./protocol.js";
 import type { Given, Infer, Input, Message } from "./schema.js";
 import type { StandardSchema } from "./standardschema.js";
-import { type AnyRequest, ForeignCommand, type Join, type NamedHandler, Next, type Recovery, type Request, type RequestOptions, type RequestResult, type Step, type StepQuery, type Undo, recordNext, recordUndo, requestTo, requireSagaTrees, stepQuery } from "./steps.js";
+import { type AnyRequest, ForeignCommand, type Join, type NamedHandler, Next, type Recovery, type Request, type RequestOptions, type RequestResult, type Step, type StepQuery, type Undo, recordNext, recordUndo, requestTo, stepQuery } from "./steps.js";
 import { Validator } from "./validation.js";
 
 /** The options of App.kind. */
@@ -24,7 +24,7 @@ export interface KindOptions {
 
 /** The options of Kind.query. */
 export interface QueryOptions {
-  /** Makes a message that it refuses INVALID. It must be synchronous, and its transforms and defaults do not apply. */
+  /** Makes a message that it refuses INVALID, and gives the handler its result. It must be synchronous, and accept its own result unchanged. */
   schema?: StandardSchema | undefined;
 }
 
@@ -40,14 +40,14 @@ export interface CommandOptions extends QueryOptions {
   atLeastOnce?: boolean | undefined;
   /** The earlier full names of the command, oldest first. They share its idempotency keys. */
   formerNames?: readonly string[] | undefined;
-  /** Allows a reply of the state's type that differs from the state, and is not stored. */
+  /** Allows a reply of the state's type that is not the state, although the handler has left the state unchanged. */
   returnsView?: boolean | undefined;
   /** Makes the command private, and names the kinds whose entities may request it. */
   requestedBy?: readonly string[] | undefined;
 }
 
 /** The options of a saga. Most are those of a command. */
-export interface SagaOptions extends Omit<CommandOptions, "atLeastOnce" | "returnsView"> {
+export interface SagaOptions extends Omit<CommandOptions, "atLeastOnce"> {
   /** The saga is undone unless it has finished or become irreversible within this time. */
   deadlineMs?: number | undefined;
 }
@@ -163,7 +163,7 @@ export class Definition {
   private readonly validators = new Map<string, Validator<object>>();
   private readonly lists: Record<string, unknown[]> = {};
 
-  constructor(readonly name: string, readonly state: Message<object>, private readonly options: KindOptions, private readonly strict = false, private readonly applyValidators = false) {
+  constructor(readonly name: string, readonly state: Message<object>, private readonly options: KindOptions) {
     this.use(state);
   }
 
@@ -189,14 +189,11 @@ export class Definition {
         throw lazy;
       }
       const { stored, result, step } = c.turn;
-      if (value instanceof Next && !result.delete) checkSagaReply(this.state, value.stateReply, state, stored, step.message.type);
+      if (value instanceof Next && !result.delete) checkReply(this.state, value.stateReply, state, stored);
       if (typeof reply === "function") return reply(c, value);
-      if (!reply) checkReturned(this.state, value, state, step.message.type, this.strict);
+      if (!reply) checkReturned(this.state, value, state, stored);
       if (reply === this.state && step.handler === "command" && !options.returnsView && !result.delete && result.reply_later === undefined) {
-        checkReply(this.state, value, state, stored, step.message.type, this.strict, (original) => {
-          const again = new Context(c.turn.afresh());
-          return handler(again, original as S, argument(data, again));
-        });
+        checkReply(this.state, value, state, stored);
       }
       return !reply || (value === undefined && c.turn.result.reply_later !== undefined) ? undefined : marshal(reply, value as object);
     });
@@ -204,7 +201,7 @@ export class Definition {
 
   /** Returns the function that decodes and validates a command or query. */
   input<M extends object>(role: "command" | "query", message: Message<M>, schema: StandardSchema | undefined): (data: Uint8Array, c: Context) => M {
-    const validator = new Validator(message, schema, this.applyValidators);
+    const validator = new Validator(message, schema);
     if (role === "command") this.validators.set(message.name, validator);
     return validator.input;
   }
@@ -228,13 +225,12 @@ export class Definition {
     });
   }
 
-  manifest(arrange: <E>(entries: E[]) => E[]): Entry {
+  manifest(): Entry {
     const unstarted = this.sagas.find((name) => !this.handlers.has(`command ${name}`));
     if (unstarted) throw new TypeError(`the saga ${unstarted} has no first step: declare one with saga.start()`);
     const { windowMs, purgeDeleted, expireIdleMs, schema } = this.options;
     const options = { window: seconds(windowMs), purge_deleted: purgeDeleted, expire_idle: seconds(expireIdleMs), schema };
-    const lists = arrange(Object.entries(this.lists)).map(([section, entries]) => [section, arrange(entries)]);
-    return { name: this.name, state: this.state.name, tables: Object.fromEntries(arrange([...this.tables])), ...options, ...Object.fromEntries(lists) };
+    return { name: this.name, state: this.state.name, tables: Object.fromEntries(this.tables), ...options, ...this.lists };
   }
 }
 
@@ -370,19 +366,17 @@ export class Command<S, C extends object, R extends object, K = never> {
  */
 export class Saga<S, C extends object, R extends object, K = never> extends Command<S, C, R, K> {
   private readonly steps: Entry[];
-  private readonly schema: StandardSchema | undefined;
 
-  constructor(definition: Definition, message: Message<C, K>, reply: Message<R>, options: SagaOptions) {
+  constructor(definition: Definition, message: Message<C, K>, reply: Message<R>, private readonly options: SagaOptions) {
     const saga = { deadline: seconds(options.deadlineMs), steps: [] };
     super(definition, message, reply, Object.assign(definition.addCommand(message, reply, options), { saga }));
     this.steps = saga.steps;
-    this.schema = options.schema;
     definition.sagas.push(message.name);
   }
 
   /** Declares the first step, which is the command's handler. If it throws, no saga begins. */
   start(handler: Handler<S, C, Next>): void {
-    this.definition.handle(`command ${this.message.name}`, handler, this.definition.input("command", this.message, this.schema), recordNext);
+    this.definition.handle(`command ${this.message.name}`, handler, this.definition.input("command", this.message, this.options.schema), recordNext);
   }
 
   /** Declares a step. If it throws Reject, its changes are dropped and the saga is undone. In a loop of steps, annotate one result as Next. */
@@ -429,7 +423,6 @@ export class Saga<S, C extends object, R extends object, K = never> extends Comm
    */
   results<T extends Message<object>[]>(c: Context, ...replies: T): RequestResult<Infer<T[number]>>[] {
     if (c.turn.step.message.type !== this.message.name) throw new TypeError(`only the handlers of the saga ${this.message.name} can ask for its results`);
-    requireSagaTrees(c, "results");
     const decode = ({ type, data = EMPTY }: Packed) => {
       const declared = replies.find(({ name }) => !type || name.split(".").pop() === type.split(".").pop());
       if (!declared) throw new TypeError(`a request has the reply ${type}: pass that message to results`);
@@ -447,7 +440,8 @@ export class Saga<S, C extends object, R extends object, K = never> extends Comm
   /** Answers the caller now, and continues. Use it in a saga that takes longer than its caller can wait. */
   replyNow(reply: Given<R>, next: Next): Next {
     const handlers = [...next.handlers, { saga: this.message.name, name: "the reply", role: "" }];
-    return new Next({ ...next.raw, reply: marshal(this.reply, reply) }, handlers, this.reply.name === this.definition.state.name ? reply : undefined);
+    const isState = this.reply.name === this.definition.state.name && !this.options.returnsView;
+    return new Next({ ...next.raw, reply: marshal(this.reply, reply) }, handlers, isState ? reply : undefined);
   }
 
   /** Returns the command that began the saga. Only the saga's own handlers can call it. */

@@ -13,9 +13,6 @@ export interface Frame {
   ticket?: string;
   fence?: number;
   done?: number[];
-  takeovers?: boolean;
-  reports?: boolean;
-  renewals?: boolean;
   forget?: boolean;
   announce?: boolean;
   may_skip?: boolean;

@@ -63,8 +63,6 @@ export interface Task {
   state?: Uint8Array | undefined;
   pages?: Page[];
   steps: Step[];
-  deadlines?: boolean;
-  saga_trees?: boolean;
 }
 
 export interface RawCall {

@@ -1,6 +1,6 @@
 /**
  * Writes the .proto files of a manifest. The options of writ.schema.v1 stand in comments that begin with "writ".
- * Version 0.6.0 and later compile their content.
+ * Nodes compile their content. The comments are part of deployed manifests, so another form would change every hash.
  */
 import { Field, Message, type Types, jsonOf, textOf } from "./schema.js";
 import { readText } from "./text.js";
@@ -12,13 +12,6 @@ const SINK_FILE = "writ/sink/v1/sink.proto";
 function fileOf(name: string): string {
   if (name.startsWith("google.protobuf.")) return `${name.toLowerCase().split(".").join("/")}.proto`;
   return name.startsWith("writ.sink.v1.") ? SINK_FILE : `${name.split(".").slice(0, -1).join("/")}/app.proto`;
-}
-
-/** Returns the files that libraries before 0.6.0 wrote, or undefined if they could not run these declarations. */
-export function formerProtoFiles(types: Types): Record<string, string> | undefined {
-  const fields = [...types.values()].flatMap((type) => ("fields" in type ? [...type.fields.values()] : []));
-  if (fields.some(([, { type, traits }]) => textOf(type) || jsonOf(type) || (traits.required && traits.variant))) return undefined;
-  return Object.fromEntries(Object.entries(protoFiles(types)).map(([path, text]) => [path, text.replace(/\/\*writ [^*]*\*\//g, "")]));
 }
 
 /** Returns the .proto files, by path, that declare the types. */

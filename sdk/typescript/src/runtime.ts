@@ -21,9 +21,6 @@ interface Frame {
   error?: Problem & { class: "rejected" | "not_executed" | "unknown" };
   call?: RawCall;
   pending?: boolean;
-  sink_functions?: boolean;
-  setup?: boolean;
-  must_finish?: boolean;
 }
 
 /** The options of Runtime.start. */
@@ -127,15 +124,7 @@ export class Runtime {
     await loadPromiseHooks();
     const runtime = new Runtime(app, (await load("child_process")).spawn(binary, ["test-runtime", "--seed", String(seed)]), sinkFunctions);
     const setup = explore?.setup !== undefined, mustFinish = explore?.mustFinish === true;
-    const first = await runtime.request({ manifest, sink_functions: sinkFunctions, explore: explore !== undefined, setup, must_finish: mustFinish });
-    if (sinkFunctions && !first.sink_functions) {
-      await runtime.close();
-      throw new Error(`${binary} cannot run sink functions: use version 0.6.0 or later`);
-    }
-    if ((setup && !first.setup) || (mustFinish && !first.must_finish)) {
-      runtime.child.kill();
-      throw new Error(`${binary} lacks the options setup and mustFinish: use version 0.7.0 or later`);
-    }
+    await runtime.request({ manifest, sink_functions: sinkFunctions, explore: explore !== undefined, setup, must_finish: mustFinish });
     return runtime;
   }
 

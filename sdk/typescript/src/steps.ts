@@ -1,6 +1,6 @@
 /** The steps of a saga, and what they return. These are only descriptions: the node runs the saga. */
-import { Context, address, pack, text } from "./context.js";
-import { forbidUnsent, noteRequest } from "./mistakes.js";
+import { type Context, address, pack, text } from "./context.js";
+import { noteRequest } from "./mistakes.js";
 import { type RawNext, type RawRequest, type Rejection, micros } from "./protocol.js";
 import type { Given, Input, Message } from "./schema.js";
 
@@ -184,22 +184,16 @@ export function wait<M>(step: Step<M>, options: { timeoutMs?: number | undefined
   return new Next({ action: "wait", duration: duration(options.timeoutMs), then: nameOf(step, "STEP") }, [step]);
 }
 
-export function requireSagaTrees({ turn }: Context, what: string): void {
-  if (!turn.task.saga_trees) throw new TypeError(`${what} needs nodes of version 0.7.0 or later`);
-}
-
 export function recordNext(c: Context, returned: unknown): void {
   const { turn } = c, next = returned as Next | undefined;
   if (!next?.raw?.action) throw new TypeError("a step must return what happens next, such as request.next(step) or saga.finish(reply)");
   const foreign = next.handlers.find(({ saga }) => saga !== turn.step.message.type);
   if (foreign) throw new TypeError(`${foreign.name} belongs to another saga, ${foreign.saga}`);
-  if (next.raw.requests?.some((r) => r.own_undos || r.undo_anyway || r.give_up || r.query)) requireSagaTrees(c, "a query, ownUndos, undoAnyway or giveUp");
   turn.result.next = next.raw;
 }
 
 export function recordUndo({ turn }: Context, returned: unknown): void {
   const request = returned as AnyRequest | undefined;
   if (request !== undefined && !request?.raw?.to) throw new TypeError("an undo must return a request without next, or undefined");
-  if (!request) forbidUnsent();
   turn.result.undo = request?.raw;
 }

@@ -7,7 +7,6 @@ import { Journal, pack, packInput, refusalOf } from "./context.js";
 import { NotExecutedError, OutcomeUnknownError, RejectedError, WritError } from "./errors.js";
 import { step as jsonStep } from "./jsonfield.js";
 import type { Command, Kind, Query, Sink } from "./kind.js";
-import { warn } from "./mistakes.js";
 import { type Address, EMPTY, type Emission, type Packed, type RawAnswer, type Rejection, type Result, type Step, type Timer, compare, micros, succeeded } from "./protocol.js";
 import type { Given, Input, Message } from "./schema.js";
 
@@ -170,13 +169,12 @@ export class World {
     step.all_pending = [...entity.pending].map(([name, { command }]) => ({ name, command }));
     step.pending = step.all_pending.filter(({ name }) => name === cause);
     const pages = [...(this.app.definitions.get(to.kind)?.tables.keys() ?? [])].map((table) => ({ table, entries: entity.tables.of(table).filter((e) => e.value) }));
-    const task = { tenant: "default", ...to, time: this.now, exists: entity.state !== undefined, state: entity.state, pages, steps: [step], deadlines: true, saga_trees: true };
+    const task = { tenant: "default", ...to, time: this.now, exists: entity.state !== undefined, state: entity.state, pages, steps: [step] };
     jsonStep.generated = false;
     const [result = {}] = this.app.runTask(task), [again] = onAnotherDay(() => this.app.runTask(task));
     if (result.error || result.need) throw new Error(`the handler of ${step.message.type} failed: ${result.error ?? "it uses a foreign table"}`);
     if (textOf(result) !== textOf(again) && !jsonStep.generated) {
-      if (this.app.strict || textOf(result) !== textOf(this.app.runTask(task)[0])) throw new Error(`the handler of ${step.message.type} depends on more than its arguments`);
-      warn(step.message.type, "reads the clock: use c.time");
+      throw new Error(`the handler of ${step.message.type} depends on more than its arguments: use c.time for the time, and a sink for other systems`);
     }
     const excess = this.options.checkLimits !== false && exceededLimit(result);
     if (excess) throw new NotExecutedError({ reason: "TOO_LARGE", detail: excess });
@@ -255,7 +253,10 @@ function textOf(result?: Result): string {
 
 function answered(result: Result): Result {
   const { invalid, not_yet: later } = result;
-  if (invalid) throw new NotExecutedError({ reason: "INVALID", detail: invalid.map(({ field, problem }) => `${field} ${problem}`).join("; ") });
+  if (invalid) {
+    const detail = invalid.map(({ field, problem }) => `${field} ${problem}`).join("; ");
+    throw new NotExecutedError({ reason: "INVALID", detail, metadata: { field: invalid[0]?.field ?? "" } });
+  }
   if (later) throw new NotExecutedError({ reason: "NOT_YET", detail: later.message, metadata: { waits_for: later.reason } });
   return result;
 }

@@ -23,8 +23,6 @@ export interface WorkerOptions extends TokenOptions {
   ca?: string | undefined;
 }
 
-/** former has the manifests that versions 0.5.0 and 0.4.0 wrote for the same code, which the cluster may still hold. */
-interface Manifests { current: string; former: string[] }
 type RunTask = (task: Task, host: Host) => Result[];
 
 const TICK_MS = 100;
@@ -47,7 +45,7 @@ const DEFAULT_TIMEOUT_MS = 30_000;
 /** A running worker. Create it with App.start. */
 export class Worker {
   private stopping = false;
-  private connections: Connections[] = [];
+  private connections?: Connections;
   private finished?: Promise<void>; // undefined if the process was started only for its manifest
   private readonly watchdog = new Watchdog(ANSWER_MS + CALL_GRACE_MS);
   private limit?: Host["limit"];
@@ -56,10 +54,10 @@ export class Worker {
   private constructor(private readonly runTask: RunTask) {}
 
   /** Only the library uses this. */
-  static async start(app: string, manifests: Manifests, runTask: RunTask, runCall: RunCall, limits: Limits, options: WorkerOptions, strict = false): Promise<Worker> {
+  static async start(app: string, manifest: string, runTask: RunTask, runCall: RunCall, limits: Limits, options: WorkerOptions): Promise<Worker> {
     const { WRIT_PRINT_MANIFEST, WRIT_URL, WRIT_CA, WRIT_READY_ADDR } = process.env, worker = new Worker(runTask);
     if (WRIT_PRINT_MANIFEST) {
-      await writeManifest(manifests.current);
+      await writeManifest(manifest);
       return worker;
     }
     const cluster = new Cluster({ nodes: options.nodes ?? (WRIT_URL || "http://127.0.0.1:7401").split(","), ...tokenOptions(options) });
@@ -69,24 +67,22 @@ export class Worker {
     const tls = hasFiles ? await followFiles({ ...options.tls, ca }) : () => ({ ca: options.ca });
     if ((ca || hasFiles) && cluster.nodes.some((url) => url.startsWith("http:"))) throw new TypeError("a node's URL would not use TLS: write https://");
     const name = encodeURIComponent(`${(await load("os")).hostname()}-${process.pid}`).slice(-255), { createHash } = await load("crypto");
-    const connect = (manifest: string) => {
-      const query = new URLSearchParams({ app, manifest: createHash("sha256").update(manifest).digest("hex"), name, functions: "1", types: "1", takeovers: "1", reports: "1" });
-      query.set("library_version", VERSION);
-      if (strict) query.set("strict", "1");
-      return new Connections(cluster, `/worker?${query}`, tls, (frame, link) => worker.work(frame, link), new Calls((call) => worker.track(call, runCall), limits));
-    };
+    const hash = createHash("sha256").update(manifest).digest("hex");
+    const query = new URLSearchParams({ app, manifest: hash, name, functions: "1", takeovers: "1", reports: "1", library_version: VERSION });
+    const calls = new Calls((call) => worker.track(call, runCall), limits);
+    const connect = () => new Connections(cluster, `/worker?${query}`, tls, (frame, link) => worker.work(frame, link), calls);
     await loadPromiseHooks();
     worker.limit = await load("vm").then((vm) => {
       const globals = vm.createContext<{ step?: () => Result }>({});
       return (step: () => Result) => vm.runInContext("step()", Object.assign(globals, { step }), { timeout: ANSWER_MS, displayErrors: false }) as Result;
     }, () => undefined);
-    worker.finished = worker.supervise(connect, manifests, WRIT_READY_ADDR ? await serveReadiness(worker, WRIT_READY_ADDR) : undefined);
+    worker.finished = worker.supervise(connect, WRIT_READY_ADDR ? await serveReadiness(worker, WRIT_READY_ADDR) : undefined);
     return worker;
   }
 
   /** Whether the worker is connected to all live nodes, and its manifest is the current one. */
   get ready(): boolean {
-    return !this.stopping && this.connections.some(({ ready }) => ready);
+    return !this.stopping && this.connections?.ready === true;
   }
 
   /** Finishes the tasks and calls that the nodes have sent, delivers their results, and disconnects. */
@@ -109,17 +105,10 @@ export class Worker {
     if (process.listenerCount(received) === 0) (setTimeout(() => process.kill(process.pid, received), EXIT_MS) as unknown as { unref(): void }).unref();
   }
 
-  private async supervise(connect: (manifest: string) => Connections, { current, former }: Manifests, probe?: Server): Promise<void> {
+  private async supervise(connect: () => Connections, probe?: Server): Promise<void> {
     const stopWatchdog = await this.watchdog.start();
-    const main = connect(current);
-    for (this.connections = [main]; !this.stopping; await sleep(TICK_MS)) {
-      const offered = this.connections, next = former[offered.length - 1];
-      if (next && offered.every(({ outdated }) => outdated)) offered.push(Object.assign(connect(next), { quiet: true }));
-      if (offered.slice(0, -1).some(({ ready }) => ready)) await offered.pop()?.stop();
-      main.quiet = offered.slice(1).some(({ ready }) => ready);
-      for (const connections of this.connections) connections.search();
-    }
-    await Promise.all(this.connections.map((connections) => connections.stop()));
+    for (this.connections = connect(); !this.stopping; await sleep(TICK_MS)) this.connections.search();
+    await this.connections.stop();
     probe?.close();
     probe?.closeAllConnections?.();
     await stopWatchdog();
@@ -172,7 +161,7 @@ function tokenOptions({ token, tokenFile }: TokenOptions): TokenOptions {
 async function writeManifest(manifest: string): Promise<void> {
   try {
     (await load("fs")).writeFileSync(process.env.WRIT_MANIFEST_FILE ?? "", `${manifest}\n`);
-  } catch { // writ is of version 0.4.0, or outside this container
+  } catch { // writ has named no file, or runs outside this container
     console.log(manifest);
   }
 }

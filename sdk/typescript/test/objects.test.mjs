@@ -18,7 +18,7 @@ class Basket extends Price {
   }
 }
 
-const app = new App("objects.v1", { strict: true }), Line = app.message("Line", { cents: int(1) });
+const app = new App("objects.v1"), Line = app.message("Line", { cents: int(1) });
 const Order = app.message("Order", { cents: int(1), lines: nested(2, Line).repeated(), count: int(3), constructor: str(4) });
 const orders = app.kind("order", Order), plain = { cents: 500, lines: [{ cents: 500 }] };
 const put = orders.command(Order, Line, (c, s) => {

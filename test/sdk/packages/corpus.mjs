@@ -45,7 +45,7 @@ async function comeBack({ name, kind, put, values }) {
 
 let equal = 0;
 for (let first = 0; first < cases.length; first += PER_APP) {
-  const app = new App(`schemas${first}.v1`, { strict: true, applyValidators: true });
+  const app = new App(`schemas${first}.v1`);
   const declared = cases.slice(first, first + PER_APP).map((own, i) => {
     const holder = app.message(`M${i}`, { value: json(1, own.schema) }), kind = app.kind(`schema${first + i}`, holder);
     return { ...own, kind, put: kind.command(holder, holder, (_, s, { value }) => Object.assign(s, { value })) };

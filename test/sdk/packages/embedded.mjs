@@ -8,7 +8,7 @@ import { App, Client, str } from "writ";
 
 new NodeTracerProvider().register();
 
-const app = new App("embedded.v1", { strict: true }), Seen = app.message("Seen", { trace_id: str(1) });
+const app = new App("embedded.v1"), Seen = app.message("Seen", { trace_id: str(1) });
 const orders = app.kind("order", Seen), place = orders.saga(Seen, Seen);
 const vendor = orders.sink("vendor", Seen, Seen, { worker: { key_window: "24h" } });
 const done = place.step("done", Seen, (c, s, reply) => place.finish(Object.assign(s, reply)));

@@ -7,7 +7,7 @@ import { App, Empty, Reject, Runtime, World, int, json, marshal, nested, oneof, 
 import { z } from "zod";
 
 let apps = 0;
-const newApp = (applyValidators = true) => new App(`app${apps++}.v1`, { strict: true, applyValidators });
+const newApp = () => new App(`app${apps++}.v1`);
 const Text = newApp().message("Text", { data: str(1) }), Line = newApp().message("Line", { percent: int(1), title: str(2) });
 const holder = (...args) => newApp().message("Holder", { data: json(1, ...args) });
 const read = (type, data) => unmarshal(type, marshal(Text, { data })), textOf = (type, value) => unmarshal(Text, marshal(type, value)).data;
@@ -16,8 +16,8 @@ const warnings = [];
 console.warn = (text) => warnings.push(text);
 
 /** Returns what a handler gets and stores. */
-function seen(fields, schema, sent, apply) {
-  const app = newApp(apply), type = app.message("M", fields);
+function seen(fields, schema, sent) {
+  const app = newApp(), type = app.message("M", fields);
   const put = app.kind("box", type).command(type, type, (_, s, cmd) => Object.assign(s, cmd), { schema });
   warnings.length = 0;
   return new World(app).call(put, "a", sent);
@@ -130,31 +130,47 @@ test("an unreadable timer or undo fails, so that the node parks it", () => {
   match(app.runTask({ kind: "box", id: "a", steps: [{ handler: "command", message, due: 1 }] })[0].error, /Holder\.data\.n: cannot be read/);
 });
 
-test("results apply field by field, and the rest warn once", () => {
-  const line = z.object({ percent, title: escaped }), sent = { percent: 900, title: "R&D" }, got = { percent: 50, title: "R&D" };
-  const fields = { list: nested(1, Line).repeated(), map: nested(2, Line).byInt(), one: oneof({ line: nested(3, Line) }), card: str(4), n: int(5), other: int(6) };
-  const message = (l) => ({ list: [l, { percent: 1, title: "" }], map: new Map([[7, l]]), one: { case: "line", value: l }, card: "1234", n: 1, other: 2 });
-  for (const card of [z.string(), z.string().length(4).transform((text) => text.slice(2))]) {
-    const schema = z.object({ list: z.array(line), map: z.record(z.string(), line), one: z.looseObject({ value: line }), card, n: z.number().transform(String) });
-    for (const apply of [true, false]) {
-      deepEqual(seen(fields, schema, message(sent), apply), message(apply ? got : sent));
-      equal(warnings.length, 1);
-    }
-  }
+test("results apply at any depth", () => {
+  const line = z.object({ percent, title: z.string().trim() });
+  const fields = { list: nested(1, Line).repeated(), map: nested(2, Line).byInt(), one: oneof({ line: nested(3, Line) }), other: int(6) };
+  const message = (l) => ({ list: [l, { percent: 1, title: "" }], map: new Map([[7, l]]), one: { case: "line", value: l }, other: 2 });
+  const schema = z.object({ list: z.array(line), map: z.record(z.string(), line), one: z.looseObject({ value: line }) });
+  deepEqual(seen(fields, schema, message({ percent: 900, title: " a " })), message({ percent: 50, title: "a" }));
   deepEqual(seen({ n: int(1), note: str(2).optional() }, z.object({ n: z.number().positive().catch(1), note: z.string().default("x") }), { n: -500 }), { n: 1, note: "x" });
+  match(seen({ id: str(1).optional() }, z.object({ id: z.string().default(randomUUID) }), {}).id, /^.{36}$/);
   deepEqual(warnings, []);
 });
 
-test("a result that cannot be read only causes a warning", () => {
-  const schema = z.unknown().transform(() => Object.defineProperty({}, "n", { get: () => JSON.parse("") }));
-  for (const apply of [true, false]) deepEqual([seen({ n: int(1) }, schema, { n: 1 }, apply), warnings.length], [{ n: 1 }, 1]);
+test("a result that cannot be applied is invalid, and names its field", () => {
+  const fields = { n: int(1), list: nested(2, Line).repeated(), card: str(3), map: str(4).byString() };
+  const sent = { n: 900, list: [{ percent: 1, title: "R&D" }], card: "1234", map: new Map([["k", "v"]]) };
+  for (const [field, schema] of [
+    ["list.0.title", z.object({ n: percent, list: z.array(z.object({ title: escaped })) })],
+    ["card", z.object({ n: percent, card: z.string().length(4).transform((text) => text.slice(2)) })],
+    ["n", z.object({ n: z.number().transform(String) })],
+    ["added", z.object({ added: z.number().default(1) })],
+    ["map", v.object({ map: v.record(v.string(), v.literal("x")) })],
+  ]) throws(() => seen(fields, schema, sent), { reason: "INVALID", metadata: { field }, detail: /cannot be applied/ });
+  const unreadable = z.unknown().transform(() => Object.defineProperty({}, "n", { get: () => JSON.parse("") }));
+  throws(() => seen(fields, unreadable, sent), /INVALID.*cannot be applied/);
+});
+
+test("a schema refuses neither an undo nor a running saga", () => {
+  const app = newApp(), schema = z.object({ percent, title: escaped }), sent = { percent: 900, title: "R&D" }, boxes = app.kind("box", Line);
+  const Undo = app.message("Undo", { percent: int(1), title: str(2) }), saga = boxes.saga(Line, Empty, { schema });
+  boxes.command(Undo, Line, (_, s, cmd) => Object.assign(s, cmd), { schema: z.never() });
+  saga.start(() => saga.finish({}));
+  saga.step("next", Empty, (c, s) => (Object.assign(s, saga.command(c)), saga.finish({})));
+  const stateAfter = (type, step) => unmarshal(Line, app.runTask({ kind: "box", id: "a", steps: [{ ...step, message: { type: type.name, data: marshal(type, sent) } }] })[0].state);
+  deepEqual(stateAfter(Undo, { handler: "command", undo: true }), sent);
+  deepEqual(stateAfter(Line, { handler: "saga", saga: { step: "next" } }), { percent: 50, title: "R&D" });
 });
 
 test("the elements of a rearranged list are not mixed", () => {
   const fields = { list: nested(1, Line).repeated() }, list = [{ percent: 900, title: "a" }, { percent: 1, title: "b" }];
   const sorted = (line) => z.object({ list: z.array(line).transform((all) => all.sort((a, b) => a.percent - b.percent)) });
   deepEqual(seen(fields, sorted(z.looseObject({ percent })), { list }).list, [list[1], { percent: 50, title: "a" }]);
-  deepEqual([seen(fields, sorted(z.object({ percent })), { list }).list, warnings.length], [list, 1]);
+  throws(() => seen(fields, sorted(z.object({ percent })), { list }), /INVALID.*list.*cannot be applied/);
   deepEqual(seen(fields, z.object({ list: z.array(z.object({ percent })) }), { list }).list, [{ percent: 50, title: "a" }, list[1]]);
 });
 
@@ -162,23 +178,23 @@ test("a schema gets nulls and plain objects where it needs them", () => {
   const fields = { a: str(1).optional(), b: str(2).optional(), c: str(3).byString(), d: str(4).byString() }, text = z.string();
   const schema = z.object({ a: text.nullable(), b: text.optional(), c: z.record(text, text.min(1)), d: z.map(text, text) });
   const sent = { a: undefined, b: undefined, c: new Map([["k", "v"]]), d: new Map([["k", "v"]]) };
-  for (const apply of [true, false]) deepEqual([seen(fields, z.union([z.null(), schema]), sent, apply), warnings], [sent, []]);
+  deepEqual(seen(fields, z.union([z.null(), schema]), sent), sent);
   throws(() => seen(fields, schema, { c: new Map([["k", ""]]) }), /INVALID.*c\.k/);
   throws(() => seen(fields, z.object({ a: text }), {}), /INVALID.*received undefined/);
-  for (const a of [z.coerce.number(), z.coerce.date(), z.union([z.literal("auto"), z.coerce.number()])]) throws(() => seen(fields, z.object({ a }), {}, false), /INVALID/);
-  deepEqual(seen(fields, v.object({ a: v.nullable(v.string()), c: v.record(v.string(), v.string()) }), sent), sent);
+  for (const a of [z.coerce.number(), z.coerce.date(), z.union([z.literal("auto"), z.coerce.number()])]) throws(() => seen(fields, z.object({ a }), {}), /INVALID/);
+  deepEqual(seen(fields, v.object({ a: v.nullable(v.string()), c: v.map(v.string(), v.string()) }), sent), sent);
 });
 
 test("another form of the input neither hides a problem nor evades a rule", () => {
   const fields = { a: str(1).optional(), d: str(2).byString() }, text = z.string(), d = new Map([["k", ""]]);
   for (const schema of [z.object({ d: z.map(text, text.min(1)) }), z.object({ d: z.map(text, z.enum(["x"])) }), v.object({ d: v.map(v.string(), v.literal("x")) })]) {
-    throws(() => seen(fields, schema, { d }, false), /INVALID.*d\.k/);
+    throws(() => seen(fields, schema, { d }), /INVALID.*d\.k/);
   }
   const given = ({ a }) => a !== undefined;
   for (const schema of [
     z.object({ a: text.nullish() }).refine(given, { path: ["a"], message: "give it" }),
     v.pipe(v.object({ a: v.nullish(v.string()) }), v.forward(v.check(given, "give it"), ["a"])),
-  ]) throws(() => seen(fields, schema, {}, false), /INVALID.*give it/);
+  ]) throws(() => seen(fields, schema, {}), /INVALID.*give it/);
 });
 
 test("steps get the approved command, and an undo its own values", async () => {

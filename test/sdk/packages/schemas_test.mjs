@@ -5,7 +5,7 @@ import { App, World, int, nested, str } from "writ";
 import { z } from "zod";
 
 function shop(schema) {
-  const app = new App("shop.v1", { strict: true }), Line = app.message("Line", { cents: int(1) });
+  const app = new App("shop.v1"), Line = app.message("Line", { cents: int(1) });
   const fields = { lines: nested(1, Line).repeated(), note: str(2).optional() };
   const Order = app.message("Order", fields), orders = app.kind("order", Order);
   const put = orders.command(Order, Order, (_, s, cmd) => Object.assign(s, cmd), { schema });
@@ -18,14 +18,14 @@ function shop(schema) {
 }
 
 const good = { lines: [{ cents: 5 }], note: undefined }, bad = { lines: [{ cents: 5 }, { cents: -500 }], note: undefined };
-const double = (n) => 2 * n;
+const clamp = (n) => Math.min(n, 3);
 for (const schema of [
-  z.object({ lines: z.array(z.object({ cents: z.number().positive().transform(double) })), note: z.string().default("x") }),
-  v.strictObject({ lines: v.array(v.object({ cents: v.pipe(v.number(), v.minValue(1), v.transform(double)) })), note: v.exactOptional(v.string(), "x") }),
+  z.object({ lines: z.array(z.object({ cents: z.number().positive().transform(clamp) })), note: z.string().default("x") }),
+  v.strictObject({ lines: v.array(v.object({ cents: v.pipe(v.number(), v.minValue(1), v.transform(clamp)) })), note: v.exactOptional(v.string(), "x") }),
 ]) {
   const { app, world, orders, put, echo, later } = shop(schema);
   equal(app.manifest(), shop().app.manifest());
-  deepEqual(world.call(put, "a", good), good);
+  deepEqual(world.call(put, "a", good), { lines: [{ cents: 3 }], note: "x" });
   throws(() => world.call(put, "a", bad), /INVALID.*lines\.1\.cents/);
   throws(() => world.ask(echo, "a", bad), /INVALID.*lines\.1\.cents/);
   world.call(later, "a", bad); // nobody could correct a timer's command

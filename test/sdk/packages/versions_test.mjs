@@ -16,7 +16,7 @@ const Texts = stateOf(new App("texts.v1"), str);
 
 /** Returns a function that runs a handler, and returns the texts that are then stored, or the error. */
 function workerOf(schema, options) {
-  const app = new App("a.v1", { strict: true });
+  const app = new App("a.v1");
   let handler;
   app.kind("box", stateOf(app, (number) => json(number, schema, options))).command(Empty, Empty, (_, s) => (handler(s), {}));
   return (stored, change) => {

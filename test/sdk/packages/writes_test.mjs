@@ -18,9 +18,9 @@ function stateOf(app, data) {
 
 const Texts = stateOf(new App("texts.v1"), str), mapValues = (object, convert) => Object.fromEntries(Object.entries(object).map(([key, item]) => [key, convert(item, key)]));
 
-/** Returns a function that runs a handler of a strict app, and returns the texts that are then stored, or the error. */
+/** Returns a function that runs a handler, and returns the texts that are then stored, or the error. */
 function workerOf(schema) {
-  const app = new App("a.v1", { strict: true }), Put = app.message("Put", { data: json(1, schema) });
+  const app = new App("a.v1"), Put = app.message("Put", { data: json(1, schema) });
   let handler;
   app.kind("box", stateOf(app, (number) => json(number, schema))).command(Put, Empty, (_, s, cmd) => (handler(s, cmd.data), {}));
   return (stored, change, sent) => {

@@ -136,7 +136,7 @@ loans.onAnswer((c, b, { request, reply, expired, rejection: no }) => {
 
 const Collect = app.message("Collect", { boxes: str(1).repeated(), label: str(2), wait_ms: int(3), deadline_ms: int(4), early: bool(5) });
 const Decide = app.message("Decide", { label: str(1), n: bigint(2) });
-export const collect = box.saga(Collect, Box, { deadlineMs: 3600000 });
+export const collect = box.saga(Collect, Box, { deadlineMs: 3600000, returnsView: true });
 
 collect.start((c, b, cmd) =>
   gather(cmd.boxes.map((id) => take.call(id, { n: 1n }, { undo: add.call(id, { n: 1n }) })), taken).label(cmd.label).deadline(cmd.deadline_ms));

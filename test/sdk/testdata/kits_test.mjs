@@ -3,7 +3,7 @@ import { deepStrictEqual as equal, rejects, throws } from "assert";
 import { App, Empty, Reject, Runtime, World, checkCalendar, choice, int, marshal, oneof, str, unmarshal } from "writ";
 import * as suite from "./conformance.mjs";
 
-const app = new App("kits.v1", { strict: true });
+const app = new App("kits.v1");
 const Thing = app.message("Thing", { n: int(1), status: choice(2, app.enum("Status", { NEW: 0, SOLD: 1 })), pay: oneof({ card: str(3), cents: int(4) }) });
 const Keys = app.message("Keys", { keys: str(1).repeated(), limit: int(2).required() });
 const things = app.kind("thing", Thing), lines = things.table("lines", Empty);
@@ -28,7 +28,7 @@ const mistakes = {
   "24 hours": (c) => c.replyLater(48 * 3600e3),
 };
 const err = things.command(app.message("Err", { text: str(1) }), Thing, (c, s, { text }) => mistakes[text](c, s));
-const take = things.command(app.message("Take", {}), Thing, () => (Promise.reject(new Error("telemetry")).catch(() => undefined), { n: 7, status: "NEW", pay: undefined }));
+const take = things.command(app.message("Take", {}), Thing, () => (Promise.reject(new Error("telemetry")).catch(() => undefined), { n: 7, status: "NEW", pay: undefined }), { returnsView: true });
 const clock = things.command(app.message("Clock", {}), Thing, (c, s) => Object.assign(s, { n: new Date().getUTCFullYear() }));
 
 async function conform(w) {
@@ -72,7 +72,7 @@ async function main() {
     equal((await w.call(latest, "b", { limit: 0 })).keys.slice(2), keys.slice(0, -2).reverse());
     await rejects(async () => w.call(latest, "b", {}), { reason: "INVALID" });
   }
-  equal((await runtime.call(take, "a", {})).n, 7); // neither a harmless promise nor a new reply fails on a node
+  equal((await runtime.call(take, "a", {})).n, 7); // neither a harmless promise nor a view fails on a node
   await runtime.crash();
   equal(await runtime.ids(things, { index: "status", value: "SOLD" }), ["a"]);
   for (const text of Object.keys(mistakes)) {

@@ -67,27 +67,21 @@ test("an undo without return", (t) => {
   }), /return the request/);
 });
 
-test("a reply with a copy", async (t) => {
-  const warnings = t.mock.method(console, "warn", () => undefined).mock;
-  const copying = new App("copying.v1"), Count = copying.message("Count", { n: int(1) });
-  const fill = copying.kind("stock", Count).saga(Count, Count);
-  fill.start((c, s) => fill.finish({ ...s, n: 1 }));
-  await withRuntime(copying, (runtime) => runtime.call(fill, "a", {}));
-  assert.match(warnings.calls[0].arguments[0], /not stored/);
+test("a reply with a copy", async () => {
+  const fill = (options) => {
+    const copying = new App("copying.v1"), Count = copying.message("Count", { n: int(1) });
+    const saga = copying.kind("stock", Count).saga(Count, Count, options);
+    saga.start((c, s) => saga.finish({ ...s, n: 1 }));
+    return withRuntime(copying, async (runtime) => assert.equal((await runtime.call(saga, "a", {})).n, 1));
+  };
+  await assert.rejects(fill(), /not stored.*returnsView/);
+  await fill({ returnsView: true });
 });
 
-test("an unsent request", (t) => withRuntime(app, async (runtime) => {
-  const warnings = t.mock.method(console, "warn", () => undefined).mock;
-  vendor.post = async (_, id) => ({ id });
-  await runtime.answer(shipments, () => {
-    throw new Reject("NO_ROAD");
-  });
-  await assert.rejects((await begin(runtime)).reply(), { reason: "NO_ROAD" });
-  assert.equal(warnings.calls.length, 0);
+test("an unsent request", (t) => {
   t.mock.method(place, "cancel", (c) => charges.call(c.id, {}));
-  await runtime.call(cancel, "o1", {});
-  assert.match(warnings.calls[0].arguments[0], /Cancel made a request .*Charge that is never sent/);
-}));
+  return assert.rejects(withRuntime(app, (runtime) => runtime.call(cancel, "o1", {})), /made a request .*Charge that is never sent/);
+});
 
 test("a hold, a retry and a reason", () => withRuntime(app, async (runtime) => {
   const errors = [new NotYet(300000, "BUSY"), new Reject("NO_FUNDS")];

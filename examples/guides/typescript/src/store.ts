@@ -2,5 +2,5 @@
 // [START app]
 import { App } from "./writ/index.js";
 
-export const app = new App("store.v1", { strict: true, applyValidators: true });
+export const app = new App("store.v1");
 // [END app]

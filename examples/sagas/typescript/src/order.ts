@@ -2,7 +2,7 @@
 import { vendor } from "./vendor.js";
 import { App, Invalid, Reject, int, literal, str } from "./writ/index.js";
 
-export const app = new App("orders.v1", { strict: true, applyValidators: true });
+export const app = new App("orders.v1");
 const Place = app.message("Place", { sku: str(1), quantity: int(2), card: str(3), address: str(4) });
 const Cancel = app.message("Cancel", {});
 const Order = app.message("Order", { status: literal(1, ["new", "open", "shipped", "failed"]), tracking: str(2), failure: str(3) });

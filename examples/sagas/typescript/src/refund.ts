@@ -3,7 +3,7 @@ import { App, Empty, Invalid, Reject, bool, int, literal, str, wait } from "./wr
 
 const DAY = 24 * 3600 * 1000;
 
-export const app = new App("refunds.v1", { strict: true, applyValidators: true });
+export const app = new App("refunds.v1");
 const Claim = app.message("Claim", { account: str(1), cents: int(2) });
 const Decide = app.message("Decide", { approved: bool(1) });
 const Refund = app.message("Refund", { status: literal(1, ["new", "waiting", "decided", "paid", "denied"]) });

@@ -1,7 +1,7 @@
 /** A trip gets a seat on each of its flights, or on none. A group is the parent of several trips. */
 import { App, Invalid, Reject, gather, int, str } from "./writ/index.js";
 
-export const app = new App("trips.v1", { strict: true, applyValidators: true });
+export const app = new App("trips.v1");
 const Book = app.message("Book", { flights: str(1).repeated() });
 const Extend = app.message("Extend", { flight: str(1) });
 const Trip = app.message("Trip", { flights: str(1).repeated() });
