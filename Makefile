@@ -28,8 +28,8 @@ export GOFLAGS := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
 export AWS_EC2_METADATA_DISABLED := true
 # A plain "go test ./..." leaves out the long suites. Here, each target chooses its packages.
 export WRIT_SUITES := 1
-# Tests and scripts get python3 and its packages from the environment that "make tools-python" installs.
-export PATH := $(CURDIR)/bin/python/bin:$(PATH)
+# Tests and scripts get python3, node and tsc from what "make tools-python tools-node" installs.
+export PATH := $(CURDIR)/bin/python/bin:$(CURDIR)/bin/nodejs/bin:$(CURDIR)/bin/npm-tests/node_modules/.bin:$(PATH)
 # The compiler and the linter need less CPU time if they collect garbage less often. This is not exported, so that
 # the nodes of the slow tests collect it as in production.
 rare-gc := GOGC=400
@@ -77,7 +77,7 @@ help: ## Show this list
 	  }' $(MAKEFILE_LIST)
 
 .PHONY: tools
-tools: tools-generate tools-lint tools-python tools-test ## Install the pinned tools into ./bin
+tools: tools-generate tools-lint tools-libraries tools-test ## Install the pinned tools into ./bin
 
 .PHONY: tools-generate
 tools-generate:
@@ -98,9 +98,18 @@ lock-python: ## Pin the current releases of the Python packages in scripts/pytho
 	bin/uv pip compile --quiet --upgrade --universal --no-annotate --python-version $$(<.python-version) \
 	  --custom-compile-command 'make $@' scripts/python/requirements.in -o scripts/python/requirements.txt
 
+# Without npm and micromamba, the tests that need Node.js are skipped.
+.PHONY: tools-node
+tools-node:
+	@if command -v npm >/dev/null || command -v micromamba >/dev/null; then scripts/install-tool nodejs npm-tests; fi
+
+.PHONY: lock-node
+lock-node: tools-node ## Pin the current releases of the npm packages in scripts/node/package.json
+	rm scripts/node/package-lock.json
+	npm install --silent --package-lock-only --omit-lockfile-registry-resolved --no-audit --no-fund --prefix scripts/node
+
 .PHONY: tools-libraries
-tools-libraries: tools-python
-	@if command -v micromamba >/dev/null && command -v npm >/dev/null; then scripts/install-tool node-newest npm-tests; fi
+tools-libraries: tools-python tools-node
 
 .PHONY: tools-test
 tools-test:
@@ -134,7 +143,7 @@ generate: tools-generate ## Generate Go code from proto/
 
 # The same tests fail in "make test-rest" or "make pages" if a page is stale.
 .PHONY: reference
-reference: ## Generate the manual's pages of subcommands, environment variables, metrics and libraries, and the console's runbook
+reference: tools-libraries ## Generate the manual's pages of subcommands, environment variables, metrics and libraries, and the console's runbook
 	cp docs/operate/alerts.md internal/tools/console/page/runbook.txt
 	WRIT_REFERENCE=write go test -vet=off -count=1 -run '^TestReference$$' ./cmd/node/cli ./cmd/node/node ./test/pages
 
@@ -236,14 +245,9 @@ test-rest: build tools-test ## The quick tests of all other packages
 test-slow: build tools-test tools-interop tools-libraries ## The tests that the last "make test test-rest" skipped, except those of "make compose"
 	@skipped=$$(scripts/skipped-tests dist/test.json dist/test-rest.json); $(gotestsum) -- $(test-flags) $(call cached-link,plain) -skip '^TestCompose' $$skipped
 
-.PHONY: test-typescript
-test-typescript: build ## The TypeScript library, template and examples with the newest compiler, on the oldest Node.js
-	@scripts/install-tool tsc-newest
-	@scripts/test-typescript dist/writ bin/tsc-newest
-
 .PHONY: test-ecosystem
 test-ecosystem: build tools-libraries ## The libraries with vendors' clients, Bun, Deno, Jest, webpack, FastAPI and package managers
-	@scripts/install-tool npm-ecosystem tsc-newest bun deno pnpm uv
+	@scripts/install-tool npm-ecosystem bun deno pnpm uv
 	@scripts/test-ecosystem dist/writ
 
 .PHONY: test-next
@@ -255,7 +259,7 @@ test-peers: ## The tests of the benchmark program
 	$(rare-gc) go test -C test/bench/peers -v -vet=off -count=1 ./... | $(results)
 
 .PHONY: test-full
-test-full: build tools-test tools-interop tools-python ## The quick and the slow tests in one run
+test-full: build tools-test tools-interop tools-libraries ## The quick and the slow tests in one run
 	@$(gotestsum) -- $(test-flags) $(test-packages)
 
 # $(call run-found,packages at once,flags) runs the tests that test/helpers/longtests has printed.
@@ -291,7 +295,7 @@ cross: ## Type-check the product and the tests for macOS and Windows, and build 
 	test/platforms/pack-with-bsdtar dist/darwin_arm64/writ
 
 .PHONY: wine
-wine: ## The tutorials, "writ dev" and the test kits for Windows, under Wine
+wine: tools-libraries ## The tutorials, "writ dev" and the test kits for Windows, under Wine
 	@test/platforms/install
 	@scripts/install-tool windows-runtimes
 	rm -rf dist/wine
@@ -348,13 +352,12 @@ fuzz: ## Every fuzz test with FUZZ=50000 inputs, heavy ones with a 500th of that
 	done
 
 .PHONY: console
-console: ## The console, and the site of "make docs", in chromium; CONSOLE_PICTURES=/a/directory keeps a picture of each view
-	@scripts/install-tool npm-console
+console: tools-node ## The console, and the site of "make docs", in chromium; CONSOLE_PICTURES=/a/directory keeps a picture of each view
 	go build -o dist/ ./test/helpers/consolenode
 	WRIT_NODE='$(CURDIR)/dist/consolenode' go test -C test/console -v -vet=off -count=1 -timeout=15m . | $(results)
 
 .PHONY: pages
-pages: build tools-python ## Run the manual's commands and check its links; PAGE=upgrade for one page
+pages: build tools-libraries ## Run the manual's commands and check its links; PAGE=upgrade for one page
 	$(with-docker) env WRIT_NODE='$(CURDIR)/dist/writ' go test -v -vet=off -count=1 -parallel=8 -timeout=20m -run '$(if $(PAGE),^TestPages$$/^$(PAGE)$$)' ./test/pages | $(results)
 
 .PHONY: chart
@@ -363,11 +366,11 @@ chart: tools-helm ## What the Helm chart renders
 
 .PHONY: projects
 projects: build ## New projects as a teammate installs them, on the runtimes that they ship with, and "writ dev" in a terminal
-	@scripts/install-tool python node-template
+	@scripts/install-tool python nodejs npm-tests
 	WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/ship -v -vet=off -count=1 -timeout=30m -run '^Test(Project|Dev)' . | $(results)
 
 .PHONY: ship
-ship: build tools-helm tools-python ## The Helm chart, the systemd unit, packages and released modules
+ship: build tools-helm tools-libraries ## The Helm chart, the systemd unit, packages and released modules
 	@scripts/install-tool grpcurl
 	go mod download -C test/ship
 	$(with-docker) env WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/ship -v -vet=off -count=1 -parallel=4 -timeout=30m -skip '^Test(Kubernetes(SignOn)?$$|Machines|Project|Dev)' . | $(results)
@@ -387,7 +390,7 @@ kubernetes: build tools-helm ## The Helm chart on a private Kubernetes cluster w
 
 .PHONY: signon
 signon: build tools-helm ## The console behind oauth2-proxy and Keycloak, and a worker's pod with a projected token, which needs root
-	@scripts/install-tool keycloak oauth2-proxy npm-console
+	@scripts/install-tool keycloak oauth2-proxy npm-tests
 	WRIT_LONG=1 WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/console -v -vet=off -count=1 -timeout=20m -run '^TestBehindOAuth2Proxy$$' . | $(results)
 	@test/ship/kubernetes/install
 	$(call on-kubernetes,TestKubernetesSignOn)
@@ -491,19 +494,19 @@ define saga-workers
 rm -rf $(2)
 cp -R $(1)/examples/sagas/typescript $(2)
 cp -R $(1)/sdk/typescript/src/. $(2)/src/writ
-bin/tsc-newest -p $(2)
+tsc -p $(2)
 go build -C $(1) -o '$(CURDIR)/$(2)/' ./examples/sagas/worker
 endef
 
 .PHONY: peers-programs
 peers-programs: build
-	@scripts/install-tool python node-template tsc-newest
+	@scripts/install-tool python nodejs npm-tests
 	$(call saga-workers,.,dist/sagas)
 	go build -C test/bench/peers -mod=mod -o '$(CURDIR)/dist/peers' .
 
 .PHONY: peers-restate
 peers-restate: peers-programs ## The order in Go, Python and TypeScript workers in turns with Restate, on a quiet machine; needs root
-	@scripts/install-tool restate-server npm-restate
+	@scripts/install-tool restate-server npm-ecosystem
 	@dist/peers -restate $(PEERS)
 
 .PHONY: peers-versions
@@ -513,7 +516,7 @@ peers-versions: peers-programs dist/release/$(RELEASE) ## Orders and commands at
 # dist/release has the last release's binary, workers and Python library, at their paths in a checkout.
 dist/release/$(RELEASE):
 	@git cat-file -e '$(RELEASE)^{commit}' || { echo 'this clone lacks the last release: run "git fetch --unshallow"'; exit 1; }
-	@scripts/install-tool tsc-newest
+	@scripts/install-tool nodejs npm-tests
 	rm -rf dist/release
 	mkdir -p dist/release/source dist/release/dist
 	git archive $(RELEASE) | tar -x -C dist/release/source
@@ -524,7 +527,7 @@ dist/release/$(RELEASE):
 	touch $@
 
 .PHONY: peers-workers
-peers-workers: ## Kinds in Go, Python and Node.js workers in turns with compiled ones and PostgreSQL, on a quiet machine
+peers-workers: tools-libraries ## Kinds in Go, Python and Node.js workers in turns with compiled ones and PostgreSQL, on a quiet machine
 	go build -o dist/workerbench ./test/bench/workerbench
 	go build -C test/bench/peers -mod=mod -o '$(CURDIR)/dist/peers' .
 	tsc -p sdk/typescript
@@ -571,7 +574,7 @@ soak-short: build ## Three minutes of load on a million entities in a 512 MiB co
 # - pages and projects run commands with their default timeouts.
 # - console: Chromium cancels its requests whenever Docker adds or removes a network interface.
 static-stages := -check-generate -compat -chart -lint-sdk -docs -lint
-mixed-stages  := test-typescript test-16k test-next test-peers -power-cuts -sim test-release chaos-quick -combined faults compose $(addprefix -,$(side-lints))
+mixed-stages  := test-16k test-next test-peers -power-cuts -sim test-release chaos-quick -combined faults compose $(addprefix -,$(side-lints))
 final-stages  := +pages +projects +console +race
 ci-stages     := $(static-stages) +test-rest $(mixed-stages) +test-slow $(final-stages)
 
@@ -584,9 +587,9 @@ ci-rest: tools build ## "make ci" without "make test", after that has just run
 	@CI=1 scripts/stages 2 $(ci-stages)
 
 .PHONY: ci-tests ci-faults ci-checks
-ci-tests: tools-test tools-python build ## A third of "make ci": the quick and the slow tests
+ci-tests: tools-test tools-libraries build ## A third of "make ci": the quick and the slow tests
 	@CI=1 scripts/stages 2 +test +test-rest +test-slow
-ci-faults: tools-test tools-python build ## A third of "make ci": the fault tests, and those of other versions
+ci-faults: tools-test tools-libraries build ## A third of "make ci": the fault tests, and those of other versions
 	@CI=1 scripts/stages 2 $(mixed-stages)
 ci-checks: tools build ## A third of "make ci": linters, the manual, projects, the console and the race detector
 	@CI=1 scripts/stages 2 $(static-stages) $(final-stages)
@@ -620,7 +623,7 @@ nightly-stages = $(if $(STAGES),$(filter $(foreach s,$(STAGES),$(s) +$(s) -$(s))
 nightly-typos  = $(filter-out $(nightly-names),$(STAGES))
 
 .PHONY: nightly
-nightly: $(if $(filter +chaos-beside faults long,$(nightly-stages)),tools-servers) tools-python build ## Full-size runs, new seeds, fuzzing and timing; STAGES='sim fuzz' runs only those stages
+nightly: $(if $(filter +chaos-beside faults long,$(nightly-stages)),tools-servers) tools-libraries build ## Full-size runs, new seeds, fuzzing and timing; STAGES='sim fuzz' runs only those stages
 	$(if $(nightly-typos),$(error no nightly stage $(nightly-typos); the stages are: $(nightly-names)))
 	@first=$$(date +%s); seeds=$$first-$$((first + $(nightly-seeds) - 1)); \
 	echo "night $(NIGHT) of 7: 500 seeds of the simulation from $$first, and the seeds $$seeds of the combined test"; \
@@ -644,7 +647,7 @@ platform = $(shell go env GOOS)_$(shell go env GOARCH)
 packaged = $(if $(filter $(shell go env GOHOSTOS)_$(shell go env GOHOSTARCH),$(platform)),dist/writ,dist/$(platform)/writ$(shell go env GOEXE))
 
 .PHONY: package
-package: tools-python ## A Debian package, an archive, and wheels and npm archives with and without the binary, of the working tree, in dist/
+package: tools-libraries ## A Debian package, an archive, and wheels and npm archives with and without the binary, of the working tree, in dist/
 	$(if $(filter dist/writ,$(packaged)),@$(MAKE) --no-print-directory build,go build -ldflags '$(ldflags)' -o $(packaged) ./cmd/node)
 	@scripts/package $(packaged) dist
 	@scripts/package-sdk dist $(packaged)
@@ -654,7 +657,7 @@ fixtures: ## Let a new release in test/releases/releases.txt write the data that
 	WRIT_FIXTURES=write go test -vet=off -count=1 -timeout=30m ./test/releases
 
 .PHONY: release
-release: tools-python ## Binary, packages, archives, module and image of TAG=v0.14.0
+release: tools-libraries ## Binary, packages, archives, module and image of TAG=v0.14.0
 	@scripts/release '$(TAG)'
 
 ##@ Run a cluster

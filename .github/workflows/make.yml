@@ -35,7 +35,7 @@ jobs:
             ~/.cache/go-build
             ~/.cache/writ-tools
             dist/lint-cache
-          key: ${{ inputs.target }}-${{ hashFiles('**/go.sum', 'scripts/versions', 'test/sdk/packages/*.txt', 'test/combined/overlay/go-version') }}
+          key: ${{ inputs.target }}-${{ hashFiles('**/go.sum', 'scripts/versions', 'scripts/python/requirements.txt', 'scripts/node/package-lock.json', 'test/combined/overlay/go-version') }}
       - run: .ci/run "$TARGET"
         env:
           TARGET: ${{ inputs.target }}

@@ -6,13 +6,13 @@ import { dirname, join } from "node:path";
 import process from "node:process";
 
 const [, script, tsc] = process.argv;
-const ts = createRequire(realpathSync(tsc))("../lib/typescript.js");
+const require = createRequire(realpathSync(tsc)), ts = require("typescript/ast"), api = new (require("typescript/sync").API)();
 const undocumented = [];
 
 /** Returns the declarations that a module exports, following re-exports. */
 function exportsOf(module) {
   const path = join(dirname(script), "../../sdk/typescript/src", module.replace(/js$/, "ts"));
-  return ts.createSourceFile(path, readFileSync(path, "utf8"), ts.ScriptTarget.Latest, true).statements.flatMap((node) => {
+  return api.createSourceFile(path, readFileSync(path, "utf8")).sourceFile.statements.flatMap((node) => {
     if (!ts.isExportDeclaration(node)) return has(node, "Export") ? [node] : [];
     const names = node.exportClause && node.exportClause.elements.map(nameOf);
     const found = node.moduleSpecifier ? exportsOf(node.moduleSpecifier.text) : [];
@@ -20,10 +20,10 @@ function exportsOf(module) {
   });
 }
 
-const has = (node, modifier) => (ts.getCombinedModifierFlags(node) & ts.ModifierFlags[modifier]) !== 0;
+const has = (node, modifier) => (node.modifierFlags & ts.ModifierFlags[modifier]) !== 0;
 const declared = (node) => (ts.isVariableStatement(node) ? node.declarationList.declarations[0] : node);
 const nameOf = (node) => (declared(node).name ? declared(node).name.getText() : "constructor");
-const comment = (node) => (node.jsDoc ? ts.getTextOfJSDocComment(node.jsDoc[node.jsDoc.length - 1].comment) : "").replace(/</g, "&lt;");
+const comment = (node) => (node.jsDoc?.length ? ts.getTextOfJSDocComment(node.jsDoc.at(-1).comment) : "").replace(/</g, "&lt;");
 const isPublic = (node) => !has(node, "NonPublicAccessibilityModifier") && !/^Only the library/.test(comment(node)) && /^\w/.test(nameOf(node));
 const text = (node) => node.getText().replace(/\s+/g, " ").replace(/\bT\.|^(private |readonly )+/g, "");
 const code = (lines) => "```ts\n" + lines + "\n```";
@@ -40,13 +40,13 @@ function signature(name, { typeParameters, parameters, type }) {
 }
 
 function property(node) {
-  const type = node.type ? `${node.questionToken ? "?" : ""}: ${text(node.type)}`.replace(/^(\?.*) \| undefined$/, "$1") : "";
+  const type = node.type ? `${node.postfixToken ? "?" : ""}: ${text(node.type)}`.replace(/^(\?.*) \| undefined$/, "$1") : "";
   return `- \`${nameOf(node)}${type}\`${comment(node) && ": "}${comment(node).replace(/\s+/g, " ")}`;
 }
 
 function* describeType(name, node) {
   const members = node.members.filter(isPublic), constructor = members.find(ts.isConstructorDeclaration);
-  const methods = members.filter((member) => ts.isMethodDeclaration(member) || ts.isMethodSignature(member));
+  const methods = members.filter((member) => ts.isMethodDeclaration(member) || ts.isMethodSignatureDeclaration(member));
   yield requiredComment(name, node);
   for (const { types } of node.heritageClauses || []) yield `It extends \`${types.map(text).join("`, `")}\`.`;
   if (constructor && !node.typeOnly) yield* [code(signature(`new ${name}`, constructor)), comment(constructor)];
@@ -77,6 +77,7 @@ const sections = {
 };
 const parts = Object.entries(sections).flatMap(([title, nodes]) => [`## ${title}`, ...nodes.flatMap((node) => [...describe(node)])]);
 console.log(parts.filter(Boolean).join("\n\n"));
+api.close();
 if (undocumented.length > 0) {
   console.error(`write a comment for ${undocumented.join(", ")}`);
   process.exitCode = 1;

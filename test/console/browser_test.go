@@ -132,7 +132,7 @@ func (b *tab) look(name string, texts ...string) {
 func (b *tab) checkAccessibility(name string) {
 	b.t.Helper()
 	if !b.page.MustEval(`() => "axe" in window`).Bool() {
-		source, err := os.ReadFile("../../bin/npm-console/node_modules/axe-core/axe.min.js")
+		source, err := os.ReadFile("../../bin/npm-tests/node_modules/axe-core/axe.min.js")
 		if err != nil {
 			b.t.Fatalf(`%v: run "make console"`, err)
 		}

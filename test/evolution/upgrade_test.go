@@ -1,7 +1,6 @@
 package evolution
 
 import (
-	"os"
 	"os/exec"
 	"regexp"
 	"testing"

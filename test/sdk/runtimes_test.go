@@ -25,7 +25,7 @@ import (
 	"writ/test/helpers/certs"
 )
 
-// TestRuntimes runs each library on its oldest and its newest runtime, together with the packages that apps use.
+// TestRuntimes runs each library together with the packages that apps use.
 func TestRuntimes(t *testing.T) {
 	if testing.Short() {
 		t.Skip("SKIP: slow, and needs Python and Node.js")
@@ -41,8 +41,7 @@ func TestRuntimes(t *testing.T) {
 	const python, javaScript = "pydantic models versions writes partial sagas", "schemas models versions writes"
 	for _, r := range []struct{ program, extension, tests string }{
 		{"python/bin/python", ".py", python},
-		{"node18", ".mjs", javaScript},
-		{"node-newest", ".mjs", javaScript},
+		{"node", ".mjs", javaScript},
 	} {
 		t.Run(strings.TrimSuffix(r.program, "/bin/python"), func(t *testing.T) {
 			t.Parallel()
@@ -71,7 +70,7 @@ func tool(t *testing.T, name string) string {
 		path, err = exec.LookPath(name)
 	}
 	if err != nil {
-		t.Skipf(`SKIP: %s is not installed; see "make tools-libraries" and scripts/install-node18`, name)
+		t.Skipf(`SKIP: %s is not installed; see "make tools-libraries"`, name)
 	}
 	return path
 }

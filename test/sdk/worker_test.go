@@ -41,7 +41,7 @@ func TestWorkers(t *testing.T) {
 		example python "$1" >example.py
 		example typescript "$1" >example.mts
 		echo 'import { App, int } from "writ"; new App("a.v1").message("M", { n: int(1) });' >common.cts
-		tsc --strict --target es2020 --module node16 --skipLibCheck node.d.ts worker.mts example.mts common.cts
+		tsc --strict --module nodenext --skipLibCheck node.d.ts worker.mts example.mts common.cts
 		./python sagas_test.py
 		node sagas_test.mjs
 		./python example.py

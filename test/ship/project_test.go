@@ -23,7 +23,7 @@ func TestProjectOfATeammate(t *testing.T) {
 	packages.run(t, `"$TREE/scripts/package-sdk" . "$PROGRAM"; ls *-any.whl "writ-$("$TREE/scripts/version").tgz"`)
 	for language, c := range map[string]struct{ runtime, image, file, serverTest string }{
 		"python":     {"$TREE/bin/python/bin/python", "python:$(<.python-version)", "*linux*.whl", ".venv/bin/python -m unittest test_server"},
-		"typescript": {"$TREE/bin/node-template", "node:$NODE_TEMPLATE_VERSION", "*linux*.tgz", "node server.test.mjs"},
+		"typescript": {"$(node -p process.execPath)", "node:$NODE_VERSION", "*linux*.tgz", "node server.test.mjs"},
 		"go":         {runtime: "$(go env GOROOT)/bin/go"},
 	} {
 		t.Run(language, func(t *testing.T) {
@@ -95,9 +95,25 @@ func TestProjectGetsFixesByAnUpdate(t *testing.T) {
 }
 
 func TestProjectInTypeScriptBuildsAfterAnUpdate(t *testing.T) {
-	sh := oldProject(t, "0.9.0", "typescript")
+	sh := oldProject(t, "0.13.0", "typescript")
 	sh.run(t, `"$PROGRAM" new --update; npm test`)
 	expectCurrentLibrary(t, sh, "node dist/worker.js")
+}
+
+// Projects compile their copy of the library, so it must also suit the settings that the compiler suggests.
+func TestProjectInTypeScriptBuildsWithTheCompilersDefaults(t *testing.T) {
+	newShell(t).run(t, `"$PROGRAM" new --lang typescript shop; cd shop
+		cp "$TREE/test/sdk/testdata/exact_types.ts" src
+		rm tsconfig.json; tsc --init; tsc --noEmit`)
+}
+
+func TestProjectsOfTheTypeScriptExamples(t *testing.T) {
+	newShell(t).run(t, `for example in guides sagas; do
+			cp -R "$TREE/examples/$example/typescript" $example
+			cp -R "$TREE/sdk/typescript/src/." $example/src/writ
+			tsc -p $example
+			WRIT_BINARY=$PROGRAM node --test $example/dist/*.test.js
+		done`)
 }
 
 func expectCurrentLibrary(t *testing.T, sh *shell, worker string) {

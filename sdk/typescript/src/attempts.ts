@@ -1,5 +1,5 @@
 /** Keeps track of the running sink functions, so that sendHttp can fit a request to its sink. */
-import { type AsyncStore, process } from "./node.js";
+import { tryLoad } from "./node.js";
 
 /** One run of a sink function. */
 export interface Attempt {
@@ -10,15 +10,10 @@ export interface Attempt {
 
 const running = new Set<Attempt>();
 let unrepeatable = 0;
-// It is created only once both kinds of attempt run together, because it slows every promise of older Node.js versions.
-let current: AsyncStore<Attempt> | undefined;
+const hooks = tryLoad("async_hooks"), current = hooks && new hooks.AsyncLocalStorage<Attempt>();
 
 /** Runs a sink function. */
 export async function runAttempt<T>(attempt: Attempt, body: () => T): Promise<Awaited<T>> {
-  if (attempt.repeatable && unrepeatable > 0 && !current) {
-    const hooks = process?.getBuiltinModule?.("async_hooks");
-    current = hooks && new hooks.AsyncLocalStorage();
-  }
   running.add(attempt);
   if (!attempt.repeatable) unrepeatable++;
   try {

@@ -101,7 +101,7 @@ export class Client {
       event: decode(journal.event, entry.event), sequence: Number(entry.sequence), time: new Date(String(entry.time)),
       version: Number(entry.version), cursor: String(entry.cursor),
     })));
-    const more = (entries[entries.length - 1]?.sequence ?? last) < last;
+    const more = (entries.at(-1)?.sequence ?? last) < last;
     return { entries, cursor: String(page.cursor), first: Number(page.first_sequence), last, more };
   }
 
@@ -276,12 +276,8 @@ function keyHeader(key: string): Record<string, string> {
   return { "Idempotency-Key": JSON.stringify(printable("the idempotency key", key)) };
 }
 
-// Node.js 18 has no global crypto. Keys must be unique, but need not be secret.
-function newKey(): string {
-  const words = new Uint32Array(4);
-  const random = globalThis.crypto?.getRandomValues(words) ?? words.map(() => Math.random() * 2 ** 32);
-  return Array.from(random, (word) => word.toString(16).padStart(8, "0")).join("");
-}
+// A page without TLS has no crypto.randomUUID.
+const newKey = () => crypto.getRandomValues(new Uint8Array(16)).toHex();
 
 function outcomeOf<R>(body: JsonObject, key: string, attempts: number): T.Outcome<R> {
   const acceptedAt = typeof body.accepted_at === "string" ? new Date(body.accepted_at) : undefined;

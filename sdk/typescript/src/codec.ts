@@ -10,7 +10,6 @@ import { fieldOf, isBytes, isDate, isMap } from "./values.js";
 
 const MAX_DEPTH = 100;
 const VARINT = 0, FIXED64 = 1, LENGTH = 2, FIXED32 = 5;
-const ZERO = BigInt(0), ONE = BigInt(1), SEVEN = BigInt(7);
 
 // The key of a value's unknown fields. A spread copies it, also into a value of another message, so the fields are
 // stored with the name of the message that they belong to. JSON leaves it out.
@@ -107,7 +106,7 @@ class Writer {
   varint(value: number | bigint): void {
     this.reserve(10);
     if (value < 0 || value > Number.MAX_SAFE_INTEGER) {
-      for (value = BigInt.asUintN(64, BigInt(value)); value > 0x7f; value >>= SEVEN) this.buffer[this.size++] = Number(BigInt.asUintN(7, value)) | 0x80;
+      for (value = BigInt.asUintN(64, BigInt(value)); value > 0x7f; value >>= 7n) this.buffer[this.size++] = Number(BigInt.asUintN(7, value)) | 0x80;
     }
     let rest = Number(value);
     for (; rest > 0x7f; rest = Math.floor(rest / 128)) this.buffer[this.size++] = rest % 128 | 0x80;
@@ -221,7 +220,7 @@ function putValue(out: Writer, type: ValueType, value: unknown, depth: number, p
     if (typeof number !== "number" || number !== (number | 0)) throw new TypeError(`${String(value)} is not a member of ${type.of.name}`);
     out.varint(number);
   } else if (name === "string" && typeof value === "string") {
-    if (/\p{Surrogate}/u.test(value)) throw new TypeError("it has half of a surrogate pair, which UTF-8 cannot store");
+    if (!value.isWellFormed()) throw new TypeError("it has half of a surrogate pair, which UTF-8 cannot store");
     readText(type.text, value); // it throws for a value that could not be read back
     out.delimited(encoder.encode(value));
   } else if (name === "bytes" && isBytes(value)) {
@@ -242,7 +241,7 @@ function putValue(out: Writer, type: ValueType, value: unknown, depth: number, p
     const exact = BigInt(value as number | bigint);
     if (wrap(name, exact) !== exact) throw new TypeError(`${exact} is outside the range of ${name}`);
     if (wireOf(type) === VARINT) {
-      out.varint(name[0] !== "s" ? exact : exact < ZERO ? ~(exact << ONE) : exact << ONE);
+      out.varint(name[0] !== "s" ? exact : exact < 0n ? ~(exact << 1n) : exact << 1n);
     } else {
       scratch.setBigInt64(0, exact, true);
       out.raw(scratchBytes.subarray(0, wireOf(type) === FIXED32 ? 4 : 8));
@@ -285,7 +284,7 @@ class Reader {
   }
 
   private varint(): bigint {
-    for (let value = ZERO, shift = 0; shift < 70; shift += 7) {
+    for (let value = 0n, shift = 0; shift < 70; shift += 7) {
       const byte = this.data[this.at++];
       if (byte === undefined || (shift === 63 && byte > 1)) break;
       value |= BigInt(byte & 0x7f) << BigInt(shift);
@@ -399,10 +398,10 @@ function valueOf(type: ValueType, raw: bigint | Uint8Array, earlier: unknown, de
     if (name === "float" || name === "double") return scratch[name === "float" ? "getFloat32" : "getFloat64"](0, true);
     raw = scratch.getBigUint64(0, true);
   } else if (name === "bool") {
-    return raw !== ZERO;
+    return raw !== 0n;
   } else if (name[0] === "s") {
     raw = BigInt.asUintN(name === "sint32" ? 32 : 64, raw);
-    raw = (raw >> ONE) ^ -(raw & ONE);
+    raw = (raw >> 1n) ^ -(raw & 1n);
   }
   const exact = wrap(name, raw);
   if (type.exact) return exact;

@@ -104,7 +104,7 @@ export function packInput<T extends object>(type: Message<T>, value: Given<T>): 
 
 // The node would replace half of a surrogate pair, so that two ids could become one.
 export function text(what: string, value: string): string {
-  if (typeof value !== "string" || /\p{Surrogate}/u.test(value)) throw new TypeError(`${what} must be a well-formed string`);
+  if (typeof value !== "string" || !value.isWellFormed()) throw new TypeError(`${what} must be a well-formed string`);
   return value;
 }
 

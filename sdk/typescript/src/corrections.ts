@@ -49,7 +49,7 @@ class Comparison implements Corrections {
     for (const name of Object.keys(output)) if (!type.names.has(name) && get(output, name) !== undefined) this.misfits.push([...at.path, name]);
     for (const [name, field] of type.fields.values()) {
       const result = fieldOf(output, name), sent = get(at.sent, name), { variant } = field.traits;
-      const lacks = result === undefined && !Object.prototype.hasOwnProperty.call(output, name);
+      const lacks = result === undefined && !Object.hasOwn(output, name);
       if (lacks || Object.is(result, sent) || (variant && variant !== partOf(sent ?? result, "case"))) continue;
       const place = within(at, name, `${at.field}.${name}`);
       if (!this.elements(field, place)) this.whole(type, name, field, place);

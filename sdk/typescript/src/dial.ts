@@ -94,7 +94,7 @@ export function hedge(intervalMs: number, wanted: () => boolean, attempt: () => 
 
 /** Connects to a node, with TLS if its options are given. A failure proves that nothing was sent. */
 export async function dial(host: string, port: number, secure?: object): Promise<Socket> {
-  const [net, dns, tls] = await Promise.all([load("net"), load("dns"), secure && load("tls")]);
+  const net = load("net"), dns = load("dns"), tls = secure && load("tls");
   host = host.replace(/^\[|\]$/g, "");
   const waiting = net.isIP(host) ? [host] : inOrder(await resolveNode(dns, host), port);
   return new Promise((resolve, reject) => {

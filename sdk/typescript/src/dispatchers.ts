@@ -1,6 +1,6 @@
 /** Adapts the dispatchers that send the requests of fetch in Node.js. */
 import { dial } from "./dial.js";
-import { type Socket, process } from "./node.js";
+import { type Socket, tryLoad } from "./node.js";
 
 interface Dispatcher {
   dispatch(options: object, handler: object): boolean;
@@ -19,7 +19,7 @@ let realGlobals: Globals | undefined;
 
 function globals(): Globals {
   new Headers(); // makes Node.js create the dispatcher
-  realGlobals ??= (process?.getBuiltinModule?.("vm")?.runInThisContext("globalThis") ?? globalThis) as Globals; // Jest has another globalThis
+  realGlobals ??= (tryLoad("vm")?.runInThisContext("globalThis") ?? globalThis) as Globals; // Jest has another globalThis
   return realGlobals;
 }
 

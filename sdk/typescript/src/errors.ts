@@ -5,7 +5,7 @@ export interface Problem {
   metadata?: Record<string, string>;
 }
 
-// A program can hold two copies of the library, such as the ES module and the CommonJS one. This key lets
+// A program can hold two copies of the library, such as its own and that of a package. This key lets
 // instanceof accept the other copy's errors.
 const CLASSES = Symbol.for("writ.errorClasses");
 
@@ -26,8 +26,8 @@ export class WritError extends Error {
   readonly metadata: Record<string, string>;
   attempts = 0;
   /** The command's idempotency key. Pass it to a retry, together with issuedAt. */
-  key?: string;
-  issuedAt?: Date;
+  declare key?: string;
+  declare issuedAt?: Date;
 
   constructor({ reason, detail, metadata }: Problem, prefix = "") {
     super(prefix + (reason ? `${reason}: ${detail}` : detail));

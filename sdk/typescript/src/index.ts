@@ -1,3 +1,4 @@
+/// <reference lib="esnext" preserve="true" />
 export { Client } from "./client.js";
 export type { CommandRef, KindRef } from "./client.js";
 export { NotExecutedError, OutcomeUnknownError, RejectedError, WritError } from "./errors.js";

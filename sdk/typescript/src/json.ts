@@ -16,7 +16,7 @@ export function encode(fields: object): string {
   return JSON.stringify(fields, function (this: Record<string, unknown>, name: string, value: unknown) {
     const original = this[name]; // before its toJSON method ran
     if (typeof original === "bigint") return original.toString();
-    if (isBytes(original)) return btoa(Array.from(original, (b) => String.fromCharCode(b)).join(""));
+    if (isBytes(original)) return original.toBase64();
     if (isDate(original)) return original.toISOString();
     if (isMap(original)) return Object.fromEntries(original);
     if (isSet(original)) return [...original];
@@ -97,7 +97,7 @@ export function decode<T extends object>(type: Message<T>, json: Json | undefine
 }
 
 function fromBase64(json: Json | undefined): Uint8Array {
-  return Uint8Array.from(atob(String(json)), (c) => c.charCodeAt(0));
+  return Uint8Array.fromBase64(String(json));
 }
 
 function decodeValue(type: ValueType, json: Json | undefined): unknown {

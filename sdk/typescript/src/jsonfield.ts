@@ -248,7 +248,7 @@ export class JsonField {
     return added.filter((key) => {
       if (key.text === "[]" || key.text === "{}") return false;
       if (TIME.test(key.text)) return !moved.has(key.text);
-      const name = key.path[key.path.length - 1], known = this.constants.get(name), hasRoom = known !== undefined || this.constants.size < MAX_NAMES;
+      const name = key.path.at(-1), known = this.constants.get(name), hasRoom = known !== undefined || this.constants.size < MAX_NAMES;
       if (known === key.text) return false;
       let isConstant = known !== null;
       for (let n = known ? 1 : hasRoom ? most : REPEATS; n > 0 && isConstant; n--) isConstant = repeats(key, n);
@@ -266,7 +266,7 @@ export class JsonField {
         targets = added.filter(([, other]) => (Array.isArray(item) ? Array.isArray(other) : isMembers(item) && isMembers(other)));
         targets.sort(([, a], [, b]) => likeness(item, b) - likeness(item, a));
       }
-      const names = JSON.stringify([path[path.length - 1], ...targets.map(([name]) => name)]);
+      const names = JSON.stringify([path.at(-1), ...targets.map(([name]) => name)]);
       if (targets.length > 0 && !probed.has(names) && probed.size < MAX_PROBES) { // a default may only happen to be equal
         const other = orUndefined(() => path.slice(0, -1).reduce(partOf, this.load(withProbe(text, path))));
         probed.set(names, targets.find(([name, target]) => !isEqual(partOf(other, name), target))?.[0].toString());

@@ -339,7 +339,7 @@ export function completed(tree: unknown, whole: unknown, given?: unknown): unkno
   const inner = (key: string | number, item: unknown) => completed(item, partOf(whole, key), given && (partOf(given, key) ?? {}));
   if (Array.isArray(tree) && Array.isArray(whole) && tree.length === whole.length) return tree.map((item, index) => inner(index, item));
   if (!isMembers(tree) || !isMembers(whole)) return tree;
-  const isWanted = (key: string | number) => (given ? !Object.prototype.hasOwnProperty.call(tree, key) && partOf(given, key) === undefined : partOf(tree, key) === undefined);
+  const isWanted = (key: string | number) => (given ? !Object.hasOwn(tree, key) && partOf(given, key) === undefined : partOf(tree, key) === undefined);
   const wanted = Object.keys(whole).filter((key) => whole[key] !== undefined && isWanted(key));
   if (wanted.length === 0 && !Object.values(tree).some(isContainer)) return tree;
   return Object.fromEntries([...entriesOf(tree).map(([key, item]) => [key, inner(key, item)]), ...wanted.map((key) => [key, whole[key]])]);

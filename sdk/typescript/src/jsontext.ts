@@ -112,7 +112,7 @@ export function stringify(value: unknown, rounded?: ReadonlySet<number>): string
   const write = (item: unknown): string => {
     if (item === null || typeof item === "boolean" || typeof item === "bigint") return String(item);
     if (typeof item === "string") {
-      if (/\p{Surrogate}/u.test(item)) throw refusal("has half of a surrogate pair, which UTF-8 cannot store");
+      if (!item.isWellFormed()) throw refusal("has half of a surrogate pair, which UTF-8 cannot store");
       return JSON.stringify(item);
     }
     if (typeof item === "number") {
@@ -181,7 +181,7 @@ export function entriesOf(value: unknown): [string | number, unknown][] {
 
 /** Returns an own property or an element. */
 export function partOf(value: unknown, key: string | number): unknown {
-  const has = typeof value === "object" && value !== null && Object.prototype.hasOwnProperty.call(value, key);
+  const has = typeof value === "object" && value !== null && Object.hasOwn(value, key);
   return has ? (value as Record<string | number, unknown>)[key] : undefined;
 }
 
@@ -246,7 +246,7 @@ export const textAt = (value: unknown, path: Path) => orUndefined(() => stringif
 
 /** Sets a property or an element, whatever its name is. */
 export function setAt(root: unknown, path: Path, value: unknown): void {
-  Object.defineProperty(path.slice(0, -1).reduce(partOf, root), path[path.length - 1] ?? 0, { value, enumerable: true });
+  Object.defineProperty(path.slice(0, -1).reduce(partOf, root), path.at(-1) ?? 0, { value, enumerable: true });
 }
 
 export const isEmpty = (text: string) => EMPTY_TEXTS.includes(text);

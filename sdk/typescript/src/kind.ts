@@ -296,7 +296,7 @@ export class Kind<S extends object> {
   schedule<C extends object>(id: string, name: string, type: Message<C>, command: Given<C>, options: ScheduleOptions): void {
     const { cron, zone, everyMs, afterMs, catchUp, tenants } = options;
     checkCalendar(cron, zone);
-    const data = btoa(Array.from(marshal(type, command), (b) => String.fromCharCode(b)).join(""));
+    const data = marshal(type, command).toBase64();
     const times = { cron, zone, every: seconds(everyMs), after: seconds(afterMs), catch_up: catchUp?.toUpperCase() };
     this.definition.add("schedules", { name, id, tenants, command: this.definition.use(type), data, ...times });
   }

@@ -1,7 +1,7 @@
 /** Finds ordinary JavaScript in handlers that would silently have no effect. Such a handler fails. */
 import { marshal, unmarshal } from "./codec.js";
 import { allContainers } from "./jsontext.js";
-import { type PromiseHooks, load, process } from "./node.js";
+import { tryLoad } from "./node.js";
 import { type RawRequest, type Result, compare } from "./protocol.js";
 import type { Message } from "./schema.js";
 import { orUndefined } from "./values.js";
@@ -51,15 +51,7 @@ export function watchRequests<T>(result: Result, handler: () => T): T {
   }
 }
 
-let v8: PromiseHooks | undefined = process?.getBuiltinModule?.("v8");
-
-/** Prepares watchPromises. Before Node.js 20.16, that cannot be done synchronously. */
-export async function loadPromiseHooks(): Promise<void> {
-  v8 ??= await load("v8").catch(() => undefined);
-}
-
-if (process?.versions?.node) void loadPromiseHooks();
-
+const v8 = tryLoad("v8");
 const continued = new WeakSet<Promise<unknown>>();
 
 /** Reports whether no code has attached to a promise, and so might handle its failure. */

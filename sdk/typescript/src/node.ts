@@ -1,4 +1,5 @@
 /** The parts of Node.js that a worker uses. They are declared here so that the library needs no @types/node. */
+import { orUndefined } from "./values.js";
 
 interface Emitter<Events> {
   on<N extends keyof Events>(name: N, listener: Events[N]): void;
@@ -71,7 +72,7 @@ interface Http {
 export interface Server extends Emitter<{ error: (error: Error) => void }> {
   listen(port: number, host: string | undefined, listening: () => void): void;
   close(): void;
-  closeAllConnections?(): void;
+  closeAllConnections(): void;
 }
 
 type IdentityCheck = (host: string, certificate: object) => Error | undefined;
@@ -126,28 +127,26 @@ interface Process {
   pid: number;
   platform: string;
   env: Record<string, string | undefined>;
-  versions?: { node?: string };
   on(signal: string, listener: () => void): void;
   off(signal: string, listener: () => void): void;
   uptime(): number;
   listenerCount(signal: string): number;
   kill(pid: number, signal: string): void;
-  getBuiltinModule?<N extends keyof Modules>(name: N): Modules[N] | undefined;
+  getBuiltinModule<N extends keyof Modules>(name: N): Modules[N];
 }
 
 /** It is undefined in a browser. */
 export const process = (globalThis as unknown as { process: Process }).process;
 
-declare const __non_webpack_require__: (<N extends keyof Modules>(name: N) => Modules[N]) | undefined;
+if (!("fromBase64" in Uint8Array)) throw new Error("writ needs Node.js 26 or later, or a current browser, Bun or Deno: upgrade the runtime");
 
 /** Loads a module when it is needed, so that a browser can still import the client. */
-export function load<N extends keyof Modules>(name: N): Promise<Modules[N]> {
-  // In CommonJS, import becomes a require that bundlers cannot resolve. Node.js has getBuiltinModule from 20.16 on.
-  const builtin = process?.getBuiltinModule?.(name);
-  if (builtin) return Promise.resolve(builtin);
-  if (typeof __non_webpack_require__ === "function") return Promise.resolve(name).then(__non_webpack_require__);
-  return import(/* webpackIgnore: true */ `node:${name}`) as Promise<Modules[N]>;
+export function load<N extends keyof Modules>(name: N): Modules[N] {
+  return process.getBuiltinModule(name);
 }
+
+/** Is like load, but returns undefined in a runtime that lacks the module. */
+export const tryLoad = <N extends keyof Modules>(name: N) => orUndefined(() => load(name));
 
 export function sleep(ms: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, ms));

@@ -11,7 +11,7 @@ type Raw = bigint | Uint8Array;
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 const isObject = (value: unknown): value is object => typeof value === "object" && value !== null;
 const isDelimited = (raw: Raw | undefined): raw is Uint8Array => typeof raw === "object";
-const last = <T>(list: readonly T[] | undefined) => list?.[list.length - 1];
+const last = <T>(list: readonly T[] | undefined) => list?.at(-1);
 
 /** Is like unmarshal, and notes from which table entry the JSON fields come. */
 export function unmarshalEntry<T extends object>(type: Message<T>, data: Uint8Array, table: string, key: string): T {

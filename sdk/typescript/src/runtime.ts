@@ -5,7 +5,6 @@ import { pack, packInput, refusalOf } from "./context.js";
 import { NotExecutedError, OutcomeUnknownError, type Problem, RejectedError, WritError } from "./errors.js";
 import type { Command, Kind, Query, Sink } from "./kind.js";
 import { Link, encodeFrame, encodeResults } from "./link.js";
-import { loadPromiseHooks } from "./mistakes.js";
 import { type Child, load, process } from "./node.js";
 import { EMPTY, type Packed, type RawCall, type Result, type Task, micros } from "./protocol.js";
 import type { Given, Input, Message } from "./schema.js";
@@ -60,7 +59,7 @@ const USE_START = "\nIf a failure may cause this rejection, send the command wit
 /** Returns the writ binary for tests: WRIT_BINARY, the one that is installed in the directory .writ, or the one on the PATH. */
 export async function findBinary(): Promise<string> {
   if (process.env.WRIT_BINARY) return process.env.WRIT_BINARY;
-  const { existsSync } = await load("fs"), { resolve } = await load("path");
+  const { existsSync } = load("fs"), { resolve } = load("path");
   if (process.platform !== "win32") return [resolve(".writ/node_modules/writ/bin/writ")].find(existsSync) ?? "writ";
   // npm puts only scripts for shells on the PATH, which cannot be spawned. Their binary is in a neighboring directory.
   const places = [".writ", ...(process.env.PATH ?? "").split(";")].flatMap((directory) => [
@@ -121,8 +120,7 @@ export class Runtime {
   private static async launch(app: App, options: RuntimeOptions, explore?: ExploreOptions): Promise<Runtime> {
     const { seed = 0, binary = await findBinary(), sinkFunctions = false } = options, manifest = app.manifest();
     if (sinkFunctions) app.checkFunctions();
-    await loadPromiseHooks();
-    const runtime = new Runtime(app, (await load("child_process")).spawn(binary, ["test-runtime", "--seed", String(seed)]), sinkFunctions);
+    const runtime = new Runtime(app, load("child_process").spawn(binary, ["test-runtime", "--seed", String(seed)]), sinkFunctions);
     const setup = explore?.setup !== undefined, mustFinish = explore?.mustFinish === true;
     await runtime.request({ manifest, sink_functions: sinkFunctions, explore: explore !== undefined, setup, must_finish: mustFinish });
     return runtime;

@@ -252,7 +252,7 @@ export function zero(type: ValueType): unknown {
     case "string": return type.json ? type.json.absent() : type.text?.default ?? "";
     case "bytes": return new Uint8Array();
     case "bool": return false;
-    default: return type.exact ? BigInt(0) : 0;
+    default: return type.exact ? 0n : 0;
   }
 }
 

@@ -16,9 +16,9 @@ export interface TlsFiles {
 const IDLE_MS = 4000;
 
 /** Returns a function that gives the options for a new connection. The result is the same object until a file changes. */
-export async function followFiles({ ca, cert, key = cert }: TlsFiles): Promise<() => TlsOptions> {
+export function followFiles({ ca, cert, key = cert }: TlsFiles): () => TlsOptions {
   if (key && !cert) throw new TypeError("a key needs its certificate: give cert too");
-  const [fs, tls, crypto] = await Promise.all([load("fs"), load("tls"), load("crypto")]);
+  const fs = load("fs"), tls = load("tls"), crypto = load("crypto");
   const version = () => [ca, cert, key].map((path) => path && versionOf(fs, path)).join();
   const read = (path?: string) => (path ? fs.readFileSync(path, "utf8") : undefined);
   const parse = () => {
@@ -63,10 +63,12 @@ function holdsCertificates({ X509Certificate }: Modules["crypto"], pem = ""): bo
 export function fetchWith(files: TlsFiles): typeof fetch {
   let current: (() => TlsOptions) | undefined, agent: Agent | undefined;
   return async (url, { method, headers, body, signal } = {}) => {
-    const https = await load("https");
-    current ??= await followFiles(files).catch((error: unknown) => {
+    const https = load("https");
+    try {
+      current ??= followFiles(files);
+    } catch (error) {
       throw failure(Object.assign(new Error(String(error)), { code: "CERT_FILE_UNREADABLE" }));
-    });
+    }
     const pool = (agent ??= newAgent(https));
     const request = https.request(String(url), { method, headers: headers as Record<string, string>, signal, agent: pool, ...current() });
     return new Promise((resolve, reject) => {

@@ -155,12 +155,11 @@ function clean(origin: string, text: unknown): string {
 }
 
 /** Returns a function that reads a file. It reads a pipe only once, because opening it again would block. */
-function fileReader(name: string): () => Promise<string> {
-  let path: string | undefined, piped: string | undefined, first = true;
-  return async () => {
+function fileReader(name: string): () => string {
+  const fs = load("fs"), path = load("path").resolve(name);
+  let piped: string | undefined, first = true;
+  return () => {
     if (piped !== undefined) return piped;
-    const [fs, paths] = await Promise.all([load("fs"), load("path")]);
-    path ??= paths.resolve(name);
     const regular = fs.statSync(path).isFile();
     if (!regular && !first) throw new TypeError(`${name} is no longer a regular file`);
     const text = readStart(fs, path);

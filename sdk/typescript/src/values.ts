@@ -30,7 +30,7 @@ export function orUndefined<T>(run: () => T): T | undefined {
  */
 export function fieldOf(message: object, name: string): unknown {
   const value = (message as Record<string, unknown>)[name];
-  if (value === undefined || Object.prototype.hasOwnProperty.call(message, name)) return value;
+  if (value === undefined || Object.hasOwn(message, name)) return value;
   return value === null || typeof value === "function" || name in Object.prototype ? undefined : value;
 }
 

@@ -1,5 +1,5 @@
 /** Ends a process whose event loop is blocked. */
-import { load, process } from "./node.js";
+import { load, process, tryLoad } from "./node.js";
 
 const TICK_MS = 500;
 
@@ -36,9 +36,9 @@ export class Watchdog {
   }
 
   /** Starts the thread, and returns the function that stops it. */
-  async start(): Promise<() => Promise<unknown>> {
-    const inspector = await load("inspector").catch(() => undefined);
-    const thread = new (await load("worker_threads")).Worker(THREAD, { eval: true, workerData: this.shared, execArgv: [] });
+  start(): () => Promise<unknown> {
+    const inspector = tryLoad("inspector");
+    const thread = new (load("worker_threads")).Worker(THREAD, { eval: true, workerData: this.shared, execArgv: [] });
     thread.unref();
     const tick = () => {
       Atomics.store(this.shared, DEBUGGING, inspector?.url() ? 1 : 0);

@@ -5,7 +5,6 @@ import { Connections } from "./connections.js";
 import type { RunCall } from "./functions.js";
 import type { Limits } from "./limits.js";
 import { type Frame, Link, encodeFrame, encodeResults } from "./link.js";
-import { loadPromiseHooks } from "./mistakes.js";
 import { type Server, load, process, sleep } from "./node.js";
 import type { Host, RawCall, Result, Task } from "./protocol.js";
 import { type TlsFiles, followFiles } from "./tls.js";
@@ -57,25 +56,22 @@ export class Worker {
   static async start(app: string, manifest: string, runTask: RunTask, runCall: RunCall, limits: Limits, options: WorkerOptions): Promise<Worker> {
     const { WRIT_PRINT_MANIFEST, WRIT_URL, WRIT_CA, WRIT_READY_ADDR } = process.env, worker = new Worker(runTask);
     if (WRIT_PRINT_MANIFEST) {
-      await writeManifest(manifest);
+      writeManifest(manifest);
       return worker;
     }
     const cluster = new Cluster({ nodes: options.nodes ?? (WRIT_URL || "http://127.0.0.1:7401").split(","), ...tokenOptions(options) });
     await cluster.tokens.refresh(0);
     if (options.tls && options.ca !== undefined) throw new TypeError("give only one of tls and ca");
     const ca = options.ca ?? options.tls?.ca ?? WRIT_CA, hasFiles = options.tls || (ca && !options.ca);
-    const tls = hasFiles ? await followFiles({ ...options.tls, ca }) : () => ({ ca: options.ca });
+    const tls = hasFiles ? followFiles({ ...options.tls, ca }) : () => ({ ca: options.ca });
     if ((ca || hasFiles) && cluster.nodes.some((url) => url.startsWith("http:"))) throw new TypeError("a node's URL would not use TLS: write https://");
-    const name = encodeURIComponent(`${(await load("os")).hostname()}-${process.pid}`).slice(-255), { createHash } = await load("crypto");
+    const name = encodeURIComponent(`${load("os").hostname()}-${process.pid}`).slice(-255), { createHash } = load("crypto");
     const hash = createHash("sha256").update(manifest).digest("hex");
     const query = new URLSearchParams({ app, manifest: hash, name, functions: "1", takeovers: "1", reports: "1", library_version: VERSION });
     const calls = new Calls((call) => worker.track(call, runCall), limits);
     const connect = () => new Connections(cluster, `/worker?${query}`, tls, (frame, link) => worker.work(frame, link), calls);
-    await loadPromiseHooks();
-    worker.limit = await load("vm").then((vm) => {
-      const globals = vm.createContext<{ step?: () => Result }>({});
-      return (step: () => Result) => vm.runInContext("step()", Object.assign(globals, { step }), { timeout: ANSWER_MS, displayErrors: false }) as Result;
-    }, () => undefined);
+    const vm = load("vm"), globals = vm.createContext<{ step?: () => Result }>({});
+    worker.limit = (step) => vm.runInContext("step()", Object.assign(globals, { step }), { timeout: ANSWER_MS, displayErrors: false }) as Result;
     worker.finished = worker.supervise(connect, WRIT_READY_ADDR ? await serveReadiness(worker, WRIT_READY_ADDR) : undefined);
     return worker;
   }
@@ -106,11 +102,11 @@ export class Worker {
   }
 
   private async supervise(connect: () => Connections, probe?: Server): Promise<void> {
-    const stopWatchdog = await this.watchdog.start();
+    const stopWatchdog = this.watchdog.start();
     for (this.connections = connect(); !this.stopping; await sleep(TICK_MS)) this.connections.search();
     await this.connections.stop();
     probe?.close();
-    probe?.closeAllConnections?.();
+    probe?.closeAllConnections();
     await stopWatchdog();
   }
 
@@ -158,18 +154,18 @@ function tokenOptions({ token, tokenFile }: TokenOptions): TokenOptions {
   return WRIT_WORKER_TOKEN_FILE ? { tokenFile: WRIT_WORKER_TOKEN_FILE } : { token: WRIT_TOKEN };
 }
 
-async function writeManifest(manifest: string): Promise<void> {
+function writeManifest(manifest: string): void {
   try {
-    (await load("fs")).writeFileSync(process.env.WRIT_MANIFEST_FILE ?? "", `${manifest}\n`);
+    load("fs").writeFileSync(process.env.WRIT_MANIFEST_FILE ?? "", `${manifest}\n`);
   } catch { // writ has named no file, or runs outside this container
     console.log(manifest);
   }
 }
 
-async function serveReadiness(worker: Worker, address: string): Promise<Server> {
+function serveReadiness(worker: Worker, address: string): Promise<Server> {
   const [, host, port] = /^\[?(.*?)]?:(\d+)$/.exec(address) ?? [];
   if (!port) throw new TypeError(`WRIT_READY_ADDR is "${address}": give host:port or :port`);
-  const server = (await load("http")).createServer((_, response) => response.writeHead(worker.ready ? 200 : 503).end());
+  const server = load("http").createServer((_, response) => response.writeHead(worker.ready ? 200 : 503).end());
   return new Promise((resolve, reject) => {
     server.on("error", reject);
     server.listen(Number(port), host || undefined, () => resolve(server));

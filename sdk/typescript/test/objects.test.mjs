@@ -1,9 +1,7 @@
 // Messages can be instances of classes, and the library can run in a test runner's sandbox.
 import { deepStrictEqual as deepEqual, rejects } from "assert";
-import { once } from "events";
-import { readFileSync } from "fs";
-import { createServer } from "http";
-import { compileFunction, createContext, runInContext } from "vm";
+import { execFileSync } from "child_process";
+import { createContext, runInContext } from "vm";
 import { App, Client, World, bytes, int, marshal, nested, str, time } from "writ";
 
 class Price {
@@ -31,21 +29,31 @@ deepEqual(Line.create(new Price()), { cents: 500 });
 const world = new World(app);
 deepEqual([world.call(put, "a", {}), ...world.get(orders, "a").lines], [{ cents: 500 }, { cents: 500 }]);
 
-const sandbox = createContext(), own = runInContext("Object.getOwnPropertyNames(globalThis)", sandbox);
+const sandbox = createContext();
 const Mixed = app.message("Mixed", { at: time(1), sums: int(2).byInt(), data: bytes(3) });
 const mixed = () => ({ at: new Date(5000), sums: new Map([[1, 2]]), data: Uint8Array.of(3) });
 deepEqual(marshal(Mixed, runInContext(`(${mixed})()`, sandbox)), marshal(Mixed, mixed()));
 
-const modules = new Map();
+/** Loads the library as Jest does, in a context that has only the named globals of Node.js. */
+const IN_SANDBOX = `
+  import { equal } from "node:assert/strict";
+  import { once } from "node:events";
+  import { readFileSync } from "node:fs";
+  import { createServer } from "node:http";
+  import { SourceTextModule, createContext, runInContext } from "node:vm";
 
-/** Loads a module as Jest does, in a context that has only the named globals of Node.js. */
-function load(name) {
-  if (!modules.has(name)) {
-    modules.set(name, {});
-    compileFunction(readFileSync(`dist/cjs/${name}`, "utf8"), ["exports", "require"], { parsingContext: sandbox })(modules.get(name), load);
-  }
-  return modules.get(name);
-}
+  const context = createContext(), own = runInContext("Object.getOwnPropertyNames(globalThis)", context), modules = new Map();
+  for (const name of Object.getOwnPropertyNames(global)) if (!own.includes(name)) Object.defineProperty(context, name, { get: () => global[name] });
+  const load = (name) => modules.getOrInsertComputed(name, () => new SourceTextModule(readFileSync("dist/" + name, "utf8"), { context }));
+  await load("./index.js").link(load);
+  await load("./index.js").evaluate();
+
+  const { Empty, sendHttp } = load("./index.js").namespace, vendor = createServer((_, response) => response.end()).listen(0, "127.0.0.1");
+  await once(vendor, "listening");
+  const run = load("./functions.js").namespace.runnerOf(Empty, Empty, () => sendHttp("http://127.0.0.1:" + vendor.address().port));
+  for (const timeout of [30e6, 3600e6]) equal((await run({ timeout, message: {} })).error, undefined);
+  vendor.close();
+  vendor.closeAllConnections();`;
 
 async function check() {
   let sent;
@@ -57,13 +65,7 @@ async function check() {
   await rejects(new Client({ nodes: ["http://127.0.0.1"], fetch }).call(put, "a", Object.assign(new Basket(), { count: "2" })));
   deepEqual(sent, { ...plain, count: "2" });
 
-  for (const name of Object.getOwnPropertyNames(global)) if (!own.includes(name)) Object.defineProperty(sandbox, name, { get: () => global[name] });
-  const { Empty, sendHttp } = load("./index.js"), vendor = createServer((_, response) => response.end()).listen(0, "127.0.0.1");
-  await once(vendor, "listening");
-  const run = load("./functions.js").runnerOf(Empty, Empty, () => sendHttp(`http://127.0.0.1:${vendor.address().port}`));
-  for (const timeout of [30e6, 3600e6]) deepEqual((await run({ timeout, message: {} })).error, undefined);
-  vendor.close();
-  vendor.closeAllConnections();
+  execFileSync(process.execPath, ["--experimental-vm-modules", "--no-warnings", "--input-type=module", "--eval", IN_SANDBOX]);
 }
 
 check();

@@ -7,7 +7,7 @@ import { App } from "writ";
 import { encodeFrame } from "../dist/link.js";
 import { Watchdog } from "../dist/watchdog.js";
 
-Watchdog.prototype.start = async () => () => undefined; // a thread for each worker would take most of the time
+Watchdog.prototype.start = () => () => undefined; // a thread for each worker would take most of the time
 
 const WORKERS = 300, AT_ONCE = 30;
 const work = Buffer.concat([

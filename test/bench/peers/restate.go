@@ -40,7 +40,7 @@ func golang() language {
 }
 
 func typeScript() language {
-	const node = "bin/node-template"
+	const node = "node"
 	return language{"TypeScript", []string{node}, "dist/sagas/dist/worker.js", []string{node, "test/bench/peers/restate/shop.cjs"}, 1.7}
 }
 
@@ -116,7 +116,7 @@ func (r *run) authorities() string { return filepath.Join(r.dir, "authorities.pe
 func (r *run) workerEnv(vendorURL string) []string {
 	return []string{
 		"VENDOR_URL=" + vendorURL, "SSL_CERT_FILE=" + r.authorities(), "NODE_EXTRA_CA_CERTS=" + r.authorities(), "no_proxy=*",
-		"PYTHONPATH=" + r.checkout + "/sdk/python:test/bench/peers/restate", "NODE_PATH=bin/npm-restate/node_modules", "NODE_ENV=production",
+		"PYTHONPATH=" + r.checkout + "/sdk/python:test/bench/peers/restate", "NODE_PATH=bin/npm-ecosystem/node_modules", "NODE_ENV=production",
 		"RESTATE_LOGGING=ERROR", "RESTATE_CORE_LOG=error",
 	}
 }

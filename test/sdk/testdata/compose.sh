@@ -30,8 +30,9 @@ sed -i "s/127.0.0.1:7/$at:7/g" docker-compose.yml
 if [ "$language" != go ]; then
 	sed -i "s#^FROM .*#FROM $WRIT_IMAGE#" Dockerfile
 	python=$(python3 -c 'import os, sys; print(os.path.realpath(sys.base_prefix))')
-	sed -i 's#^  build: .*#&\n  volumes: ["/usr:/usr:ro", "/lib:/lib:ro", "/lib64:/lib64:ro", "'"$python"':/python:ro"]#' docker-compose.yml
-	sed -i "/^CMD/i ENTRYPOINT [\"/usr/bin/env\", \"PATH=/python/bin:/usr/bin:$(dirname "$(command -v node)")\"]" Dockerfile
+	nodejs=$(node -p 'path.resolve(process.execPath, "../..")')
+	sed -i 's#^  build: .*#&\n  volumes: ["/usr:/usr:ro", "/lib:/lib:ro", "/lib64:/lib64:ro", "'"$python"':/python:ro", "'"$nodejs"':/nodejs:ro"]#' docker-compose.yml
+	sed -i "/^CMD/i ENTRYPOINT [\"/usr/bin/env\", \"PATH=/python/bin:/nodejs/bin:/usr/bin\"]" Dockerfile
 fi
 
 # follow runs the commands of a section of the README.

@@ -27,4 +27,4 @@ async function check() {
   }
 }
 
-void (process.argv[2] === "load" ? load() : check());
+await (process.argv[2] === "load" ? load() : check());

@@ -25,4 +25,6 @@ function ticketsArriveThroughFailures(): Promise<number> {
   }, { setup, mustFinish: true });
 }
 
-void noSeatIsSoldTwice().then(ticketsArriveThroughFailures).then(() => console.log("ok"));
+await noSeatIsSoldTwice();
+await ticketsArriveThroughFailures();
+console.log("ok");
