@@ -18,13 +18,16 @@ var ErrLost = errors.New("the connection broke after the request was sent")
 // request after one that has got no answer.
 func Context(parent context.Context) context.Context {
 	ctx, g := withGuard(parent)
-	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: g.wrote, GotFirstResponseByte: g.answered, GotConn: g.gotConn})
+	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		WroteHeaderField: g.wroteField, WroteHeaders: g.wrote, GotFirstResponseByte: g.answered, GotConn: g.gotConn,
+	})
 }
 
 // guard cancels a request that the transport is about to repeat.
 type guard struct {
 	cancel     context.CancelCauseFunc
 	unanswered atomic.Int32 // a count, because HTTP/2 can report an answer before its request
+	usesHTTP2  atomic.Bool  // whether the latest request was written in HTTP/2
 }
 
 func withGuard(parent context.Context) (context.Context, *guard) {
@@ -35,13 +38,20 @@ func withGuard(parent context.Context) (context.Context, *guard) {
 func (g *guard) wrote()    { g.unanswered.Add(1) }
 func (g *guard) answered() { g.unanswered.Add(-1) }
 
+// wroteField tells the protocol by the first header, because a connection without TLS does not show it.
+func (g *guard) wroteField(name string, _ []string) {
+	if name == "Host" || name == ":method" {
+		g.usesHTTP2.Store(name == ":method")
+	}
+}
+
 func (g *guard) gotConn(info httptrace.GotConnInfo) {
 	if g.unanswered.Load() <= 0 {
 		return
 	}
 	g.cancel(ErrLost)
 	// HTTP/1 writes before it looks at the context. HTTP/2 does not, and other requests share its connection.
-	if !isHTTP2(info.Conn) {
+	if !isHTTP2(info.Conn) && !g.usesHTTP2.Load() {
 		_ = info.Conn.Close()
 	}
 }

@@ -67,8 +67,14 @@ func lost(conn net.Conn) bool {
 }
 
 func isHTTP2(conn net.Conn) bool {
-	secure, ok := conn.(*tls.Conn)
+	secure, ok := conn.(interface{ ConnectionState() tls.ConnectionState })
 	return ok && secure.ConnectionState().NegotiatedProtocol == "h2"
+}
+
+// usesOnlyHTTP2 reports whether a transport speaks HTTP/2 even without TLS.
+func usesOnlyHTTP2(base http.RoundTripper) bool {
+	t, ok := base.(*http.Transport)
+	return ok && t.Protocols != nil && t.Protocols.UnencryptedHTTP2() && !t.Protocols.HTTP1()
 }
 
 // route keeps one request away from lost connections and dead addresses. It diverts a try by cancelling it before
@@ -176,7 +182,7 @@ func (w *watch) gotConn(info httptrace.GotConnInfo) {
 	first := w.conn == nil
 	w.conn, w.reused = info.Conn, info.Reused
 	switch {
-	case isHTTP2(info.Conn):
+	case isHTTP2(info.Conn), usesOnlyHTTP2(w.base):
 		if first && w.diversion == nil && lost(info.Conn) {
 			w.divert(errConnectionLost)
 		}

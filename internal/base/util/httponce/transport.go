@@ -94,7 +94,7 @@ func notify(f func()) {
 
 // try sends a request at most once.
 func (t Transport) try(request *http.Request, body io.ReadCloser, way *route) result {
-	var connected, answered, usesHTTP2 atomic.Bool
+	var connected, answered atomic.Bool
 	var written atomic.Int32
 	repeatable := !hasBody(request) || request.GetBody != nil
 	ctx, guard := withGuard(request.Context())
@@ -102,7 +102,7 @@ func (t Transport) try(request *http.Request, body io.ReadCloser, way *route) re
 	_, plain := way.base.(*http.Transport)
 	// HTTP/2 cannot be kept from starting to repeat a request without a body, but does so only if it was not processed.
 	stopRepetition := func() {
-		if plain && usesHTTP2.Load() && guard.unanswered.Load() > 0 {
+		if plain && guard.usesHTTP2.Load() && guard.unanswered.Load() > 0 {
 			guard.cancel(errUnprocessed)
 		}
 	}
@@ -127,11 +127,7 @@ func (t Transport) try(request *http.Request, body io.ReadCloser, way *route) re
 			written.Add(1)
 			guard.wrote()
 		},
-		WroteHeaderField: func(name string, _ []string) {
-			if name == ":method" {
-				usesHTTP2.Store(true)
-			}
-		},
+		WroteHeaderField: guard.wroteField,
 	}
 	if repeatable && !way.detoured && usesStandardDialer(way.base) {
 		trace.DNSDone, trace.ConnectDone = watch.resolved, watch.connected
