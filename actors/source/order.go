@@ -24,6 +24,8 @@ const (
 	intakePatience = time.Second
 	// maxRecordReads limits the held records that are read at once to find their entities.
 	maxRecordReads = 8
+	// earlierWebhook is what a webhook waits for if a held one cannot reach their entity.
+	earlierWebhook = "EARLIER_WEBHOOK"
 )
 
 // errIntakeSilent says that the held webhooks could not be read.
@@ -47,12 +49,15 @@ func (s *Sources) deliverInOrder(ctx context.Context, d *definition, id string, 
 	if blocked == nil || errors.Is(blocked, errIntakeSilent) && ctx.Err() == nil {
 		return s.deliver(ctx, d, id, record, false)
 	}
+	if isOverload(blocked) && !d.sendsOnce() {
+		return nil, blocked
+	}
 	const why = "an earlier webhook for its entity cannot reach its handler"
 	switch outcome, err := s.earlierOutcome(ctx, d.intake.Tenant, t, webhookKey(d.intake.ID, id, t.key)); {
 	case err != nil:
 		return nil, entity.Errorf(entity.NotExecuted, why)
 	case outcome == nil:
-		return nil, entity.Errorf(entity.NotYet, why).With(entity.WaitsFor, "EARLIER_WEBHOOK").Retry(shortestPause)
+		return nil, entity.Errorf(entity.NotYet, why).With(entity.WaitsFor, earlierWebhook).Retry(shortestPause)
 	}
 	return s.deliver(ctx, d, id, record, false) // it only replays the outcome
 }

@@ -22,6 +22,9 @@ import (
 	"writ/test/helpers/virtual"
 )
 
+// hubSecret suits every signature scheme.
+const hubSecret = "whsec_dGhlIHNlY3JldCBvZiB0aGUgaHViJ3Mgc291cmNl"
+
 const hubDefinition = `{"webhook": {"secret": "secret:hub", "signature": "github", "retry_horizon": "1h"},
 	"routes": {"ping": "ignore", "*": {"kind": "fund", "command": "Deposit", "id": "/id", "fields": "/data"}}}`
 
@@ -30,6 +33,8 @@ type hub struct {
 	*nodetest.Cluster
 	t    *testing.T
 	writ caller
+	// definition is that of the source.
+	definition string
 	// repaired makes the handler accept what it has postponed or failed at.
 	repaired atomic.Bool
 }
@@ -69,15 +74,20 @@ func (h *hub) app() worker.App {
 
 func newHub(t *testing.T, nodes int) *hub {
 	t.Helper()
+	return newHubWith(t, nodes, hubDefinition)
+}
+
+func newHubWith(t *testing.T, nodes int, definition string) *hub {
+	t.Helper()
 	secure(t, "fund")
-	h := &hub{Cluster: startCluster(t, nodes, account.Kinds, withAPI), t: t}
+	h := &hub{Cluster: startCluster(t, nodes, account.Kinds, withAPI), t: t, definition: definition}
 	h.writ = func(t *testing.T, args ...string) result {
 		t.Helper()
 		return towards("--addr", h.Addresses("n1").GRPC)(t, args...)
 	}
-	h.SetSecret("hub", "the secret")
+	h.SetSecret("hub", hubSecret)
 	expectOutput(t, h.writ(t, "deploy", "--min-workers", "0", "--file", manifestFileOf(t, h.app())), 0, "is at version")
-	h.DefineSources(credentialsOf(t).Sources(t, `{"hub": `+hubDefinition+`}`))
+	h.DefineSources(credentialsOf(t).Sources(t, `{"hub": `+definition+`}`))
 	return h
 }
 
@@ -90,8 +100,8 @@ func (h *hub) send(address, id, reference string, headers ...string) (status int
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, credentialsOf(h.t).URL(address+"/in/hub"), strings.NewReader(body))
 	if err == nil {
-		secret := func(string) (string, error) { return "the secret", nil }
-		req.Header, err = source.Sign(hubDefinition, secret, id, []byte(body), append(headers, "X-GitHub-Event: push"))
+		secret := func(string) (string, error) { return hubSecret, nil }
+		req.Header, err = source.Sign(h.definition, secret, id, []byte(body), append(headers, "X-GitHub-Event: push"))
 	}
 	if err != nil {
 		h.t.Error(err)
@@ -241,6 +251,40 @@ func testHeldWebhooksKeepTheirOrder(t *testing.T) {
 	want("waits", 8)
 	want("fails", 7)
 	want("runs", 7)
+}
+
+func TestWebhooksOfSendersThatRetryAreHeld(t *testing.T) {
+	virtual.Test(t, testWebhooksOfSendersThatRetryAreHeld)
+}
+
+func testWebhooksOfSendersThatRetryAreHeld(t *testing.T) {
+	h := newHubWith(t, 1, `{"webhook": {"secret": "secret:hub", "retry_horizon": "1h"},
+		"routes": {"*": {"kind": "fund", "command": "Deposit", "id": "/id", "fields": "/data"}}}`)
+	address := h.Addresses("n1").HTTP
+	send := func(id, reference string, want int) {
+		t.Helper()
+		if status, answer, err := h.send(address, id, reference); status != want {
+			t.Errorf("webhook %s: %d %s %v, want %d", id, status, answer, err, want)
+		}
+	}
+	send("a-1", "1", http.StatusServiceUnavailable)
+	send("a-2", "2", http.StatusServiceUnavailable)
+	send("quiet", "", http.StatusServiceUnavailable)
+	h.expect("3 webhooks not finished yet")
+	runReadyWorker(t, address, h.app())
+	send("a-3", "3", http.StatusOK)
+	send("a-1", "1", http.StatusOK)
+	h.expect("no not finished yet", "no PROBLEM")
+	if a, quiet := h.balance("a"), h.balance("quiet"); a != 123 || quiet != 1 {
+		t.Errorf("the funds have %d and %d", a, quiet)
+	}
+
+	t.Log("what the handler or a pause refuses is left to the sender")
+	send("failing", "failing", http.StatusInternalServerError)
+	send("postponed", "postponed", http.StatusServiceUnavailable)
+	expectOutput(t, h.writ(t, "sources", "pause", "hub"), 0, "")
+	send("paused", "", http.StatusServiceUnavailable)
+	h.expect("no not finished yet", "no PROBLEM")
 }
 
 func TestWebhooksThroughRestarts(t *testing.T) {
