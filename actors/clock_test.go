@@ -115,9 +115,9 @@ func TestKeysFromTheFutureExpireNoCommand(t *testing.T) {
 func TestResetATimerThatIsAhead(t *testing.T) {
 	t.Parallel()
 	for name, timer := range map[string]entity.Timer{
-		"every":  {After: time.Hour, Every: time.Hour},
-		"cron":   {Cron: "0 3 * * *"},
-		"months": {Months: 1},
+		"every":  {After: time.Hour, CatchUp: entity.CatchUpOnce, Every: time.Hour},
+		"cron":   {CatchUp: entity.CatchUpOnce, Cron: "0 3 * * *"},
+		"months": {CatchUp: entity.CatchUpOnce, Months: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T) {

@@ -478,12 +478,12 @@ func TestPlainRequests(t *testing.T) {
 		w.behave("soon=")
 		w.pass(2 * flowDeadline)
 		want := []string{
-			`no: "" NO expired=false unknown=false`,
-			`yes: "yes for 1" <nil> expired=false unknown=false`,
-			`unsure: "" REPLY_TIMEOUT expired=false unknown=true`,
-			`soon: "soon for 1" <nil> expired=false unknown=false`,
-			`never: "" REQUEST_EXPIRED expired=true unknown=false`,
-			`late: "late" <nil> expired=false unknown=false`,
+			`no: "" NO expired=false`,
+			`yes: "yes for 1" <nil> expired=false`,
+			`unsure: unknown, REPLY_TIMEOUT`,
+			`soon: "soon for 1" <nil> expired=false`,
+			`never: "" REQUEST_EXPIRED expired=true`,
+			`late: "late" <nil> expired=false`,
 		}
 		if !slices.Equal(w.answers, want) || strings.Join(w.effects, " ") != "late yes unsure soon" {
 			w.t.Errorf("after %v, the answers are\n%s", w.effects, strings.Join(w.answers, "\n"))
@@ -507,7 +507,7 @@ func TestPlainRequestThatAnOperatorEndsIsAnswered(t *testing.T) {
 		w.behave("cancelled=")
 		noError(w.t, w.rt.ChangeTimer(w.t.Context(), 0, cancel))
 		w.pass(5 * time.Second)
-		want := []string{`skipped: "" REQUEST_SKIPPED expired=false unknown=false`, `cancelled: "" REQUEST_EXPIRED expired=true unknown=false`}
+		want := []string{`skipped: "" REQUEST_SKIPPED expired=false`, `cancelled: "" REQUEST_EXPIRED expired=true`}
 		if !slices.Equal(w.answers, want) || len(w.effects) > 0 {
 			w.t.Errorf("after %v, the answers are %q", w.effects, w.answers)
 		}

@@ -360,7 +360,11 @@ func (w *sagaWorld) addControls(k *entity.Kind[*num], f *flowSaga) {
 	})
 	plain.OnAnswer(k, func(_ *entity.Context, _ *num, a entity.Answer[*told, *told]) error {
 		reason, _, _ := strings.Cut(fmt.Sprint(a.Declined), ":")
-		w.note(&w.answers, fmt.Sprintf("%s: %q %s expired=%v unknown=%v", a.Request.GetText(), a.Reply.GetText(), reason, a.Expired, a.Unknown))
+		w.note(&w.answers, fmt.Sprintf("%s: %q %s expired=%v", a.Request.GetText(), a.Reply.GetText(), reason, a.Expired))
+		return nil
+	})
+	plain.OnUnknown(k, func(_ *entity.Context, _ *num, a entity.UnknownAnswer[*told]) error {
+		w.note(&w.answers, fmt.Sprintf("%s: unknown, %s", a.Request.GetText(), a.Reason))
 		return nil
 	})
 }

@@ -58,7 +58,7 @@ func TestScheduleFollowsTheProgram(t *testing.T) {
 				return nil
 			}})
 			if step.command != "" {
-				entity.Singleton(k, "x", "job", entity.Timer{Every: step.every * time.Minute, After: step.after * time.Minute, Command: &text{Value: step.command}}, "t")
+				entity.Singleton(k, "x", "job", entity.Timer{CatchUp: entity.CatchUpOnce, Every: step.every * time.Minute, After: step.after * time.Minute, Command: &text{Value: step.command}}, "t")
 			}
 			fired = nil
 			w.deploy(step.down*time.Minute, k)

@@ -56,7 +56,7 @@ func (k *clockwork) kind() *entity.Kind[*num] {
 			}
 		case "every":
 			c.SetTimer(word[1], entity.Timer{
-				After: d, Every: d, Command: command,
+				After: d, CatchUp: entity.CatchUpOnce, Every: d, Command: command,
 				CatchUp: map[string]entity.CatchUp{"once": entity.CatchUpOnce, "skip": entity.CatchUpSkip, "all": entity.CatchUpAll}[word[3]],
 			})
 		case "event":
@@ -526,7 +526,7 @@ func TestFarTimers(t *testing.T) {
 		"the year 2500":    {At: time.Date(2500, 1, 1, 0, 0, 0, 0, time.UTC)},
 		"the year 3000":    {At: time.Date(3000, 1, 1, 0, 0, 0, 0, time.UTC)},
 		"for ever":         {After: math.MaxInt64},
-		"once in an age":   {After: time.Millisecond, Every: math.MaxInt64},
+		"once in an age":   {After: time.Millisecond, CatchUp: entity.CatchUpOnce, Every: math.MaxInt64},
 		"skipped, in ages": {After: time.Millisecond, Every: math.MaxInt64 - 1, CatchUp: entity.CatchUpSkip},
 		"each, in ages":    {After: time.Millisecond, Every: math.MaxInt64 - 1, CatchUp: entity.CatchUpAll},
 	} {

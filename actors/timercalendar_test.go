@@ -29,7 +29,7 @@ func TestExtendedCronWaitsForItsFormat(t *testing.T) {
 	t.Parallel()
 	var active atomic.Uint32
 	active.Store(format.Calendars)
-	w := calendarWorld(t, &active, map[string]entity.Timer{"basic": {Cron: "0 0 1 1 SUN"}, "extended": {Cron: "0 0 L 1 *"}})
+	w := calendarWorld(t, &active, map[string]entity.Timer{"basic": {CatchUp: entity.CatchUpOnce, Cron: "0 0 1 1 SUN"}, "extended": {Cron: "0 0 L 1 *"}})
 	a := ref("calendar", "a")
 	w.must(a, "1", &text{Value: "basic"})
 	_, err := w.submit(submitted{ref: a, key: "2", command: &text{Value: "extended"}})
@@ -45,7 +45,7 @@ func TestAnchorOwesNoPastOccurrences(t *testing.T) {
 	anchor := time.Date(1965, time.January, 31, 8, 0, 0, 0, time.UTC)
 	w := calendarWorld(t, &active, map[string]entity.Timer{
 		"now":   {Months: 1, Anchor: anchor, CatchUp: entity.CatchUpAll},
-		"later": {Months: 1, Anchor: anchor, At: time.Date(2200, time.February, 1, 0, 0, 0, 0, time.UTC)},
+		"later": {CatchUp: entity.CatchUpOnce, Months: 1, Anchor: anchor, At: time.Date(2200, time.February, 1, 0, 0, 0, 0, time.UTC)},
 	})
 	a, began := ref("calendar", "a"), time.Now()
 	for name, between := range map[string][2]time.Time{
@@ -72,11 +72,11 @@ func TestClockJumpShortensNoFirstDelay(t *testing.T) {
 		due, start time.Time
 		fired      bool
 	}{
-		"every":  {timer: entity.Timer{Every: time.Minute}, due: end},
-		"months": {timer: entity.Timer{Months: 1}, due: end, start: end},
-		"cron":   {timer: entity.Timer{Cron: "0 * * * *"}, due: began.Add(day + 2*time.Hour)},
-		"anchor": {timer: entity.Timer{Months: 1, Anchor: end.Add(-day)}, due: end.Add(30 * day), start: end.Add(-day)},
-		"date":   {timer: entity.Timer{Every: day, At: end.Add(-day)}, due: end, fired: true},
+		"every":  {timer: entity.Timer{CatchUp: entity.CatchUpOnce, Every: time.Minute}, due: end},
+		"months": {timer: entity.Timer{CatchUp: entity.CatchUpOnce, Months: 1}, due: end, start: end},
+		"cron":   {timer: entity.Timer{CatchUp: entity.CatchUpOnce, Cron: "0 * * * *"}, due: began.Add(day + 2*time.Hour)},
+		"anchor": {timer: entity.Timer{CatchUp: entity.CatchUpOnce, Months: 1, Anchor: end.Add(-day)}, due: end.Add(30 * day), start: end.Add(-day)},
+		"date":   {timer: entity.Timer{CatchUp: entity.CatchUpOnce, Every: day, At: end.Add(-day)}, due: end, fired: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -52,7 +52,7 @@ func TestUnsureClockDatesNoCancelOrSchedule(t *testing.T) {
 		t.Helper()
 		var confirmed, fired atomic.Bool
 		k := kind("counter", hooks{command: func(*entity.Context, *num, string) error { fired.Store(true); return nil }})
-		entity.Singleton(k, "x", "job", entity.Timer{Every: time.Minute, Command: &text{}}, "t")
+		entity.Singleton(k, "x", "job", entity.Timer{CatchUp: entity.CatchUpOnce, Every: time.Minute, Command: &text{}}, "t")
 		w := newWorld(t, worldConfig{kinds: []entity.Definer{k}, change: func(c *actors.Config) {
 			c.ClockUnsure = func() bool { return !confirmed.Load() }
 		}})

@@ -36,7 +36,7 @@ type Client struct {
 	retries, outcomes retrybudget.Budget
 	large             mux.LargeReads
 	// ownTenant is the latest that a node has named for a call that named none.
-	ownTenant atomic.Pointer[tokenTenant]
+	ownTenant atomic.Pointer[string]
 }
 
 // New makes a client. It connects on first use.
@@ -116,6 +116,9 @@ type Outcome struct {
 	// Replayed is set if an earlier call with the same key executed the
 	// command.
 	Replayed bool
+	// NotCompared is set with Replayed if the payload could not be compared with the first one, because a deploy has
+	// changed the command's schema.
+	NotCompared bool
 	// AcceptedAt is when the command was first accepted.
 	AcceptedAt time.Time
 	// Version is the entity's version after the command.
@@ -247,7 +250,7 @@ func (c *Client) unpack(packed *anypb.Any) proto.Message {
 }
 
 func (c *Client) outcome(resp *writv1.SubmitResponse, attempts int) *Outcome {
-	o := &Outcome{Reply: c.unpack(resp.GetReply()), Replayed: resp.GetReplayed(), Version: resp.GetVersion(), Attempts: attempts}
+	o := &Outcome{Reply: c.unpack(resp.GetReply()), Replayed: resp.GetReplayed(), NotCompared: resp.GetNotCompared(), Version: resp.GetVersion(), Attempts: attempts}
 	if at := resp.GetAcceptedAt(); at != nil {
 		o.AcceptedAt = at.AsTime()
 	}

@@ -79,7 +79,6 @@ type call struct {
 	renewed bool
 	// expected is the tenant that the current attempt expects, and tenant the one that its answer has named. Both may be empty.
 	expected, tenant string
-	pin              tenantPin
 }
 
 func (c *Client) newCall(effect bool, try attempt) *call {
@@ -107,10 +106,9 @@ func (k *call) run(ctx context.Context) error {
 	for at := k.client.first(ctx, k.entity); ; {
 		k.attempts++
 		node, at = k.client.pick(at)
-		known := k.client.ownTenant.Load()
 		a, v := k.once(ctx, node)
 		k.unknown = k.unknown || v.unknown
-		k.noteTenant(ctx, a, known)
+		v.again = k.noteTenant(ctx, a) || v.again
 		if k.renew(ctx, a) {
 			continue
 		}

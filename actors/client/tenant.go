@@ -1,15 +1,18 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"net/url"
 	"strings"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"writ/internal/base/grpcerr"
 	"writ/internal/base/header"
+	writv1 "writ/proto/writ/v1"
 )
 
 type tenantKey struct{}
@@ -30,68 +33,62 @@ func (c *Config) tenant(ctx context.Context) *string {
 	return named
 }
 
-// tokenTenant is the tenant that a node has named for a token.
-type tokenTenant struct{ token, tenant string }
-
-// tenantPin keeps the retries of a command in the tenant in which it may have been executed. Its key is unknown in any
-// other, to which a new token or a changed rule can lead.
-type tenantPin struct {
-	tenant string
-	// unconfirmed is the token of the attempt in doubt, if the tenant is known only from an earlier token. Retries with it
-	// expect nothing, because it may have been meant to change the tenant.
-	unconfirmed *string
+// followsToken reports whether a call acts for the tenant of the client's own token. A caller's own metadata can have
+// another token or tenant.
+func (k *call) followsToken(ctx context.Context) bool {
+	own, _ := metadata.FromOutgoingContext(ctx)
+	return k.token != "" && k.client.cfg.tenant(ctx) == nil && len(own["authorization"])+len(own[header.Tenant]) == 0
 }
 
-// expected returns the tenant that an attempt with the given token expects, or "".
-func (p *tenantPin) expected(token string) string {
-	if p.unconfirmed != nil && *p.unconfirmed == token {
-		return ""
-	}
-	return p.tenant
-}
-
-// set pins the tenant after an attempt, unless it is settled. answered is the tenant that the attempt's answer has
-// named, and known is what the client knew before the attempt. Both may be missing.
-func (p *tenantPin) set(token, answered string, known *tokenTenant) {
-	switch {
-	case p.expected(token) != "":
-	case answered != "":
-		*p = tenantPin{tenant: answered}
-	case known != nil && p.tenant == "":
-		p.tenant = known.tenant
-		if known.token != token {
-			p.unconfirmed = &token
-		}
-	}
-}
-
-// expectTenant returns the tenant that the current attempt expects, or "".
+// expectTenant returns the tenant that the current attempt expects, or "". A command's key is unknown in any other
+// tenant, to which a new token or a changed rule can lead. So a command that may have been executed keeps its tenant.
 func (k *call) expectTenant(ctx context.Context, node *endpoint) (string, error) {
-	cfg := &k.client.cfg
-	if cfg.ExpectTenant == nil || cfg.tenant(ctx) != nil {
-		return k.pin.expected(k.token), nil
+	switch cfg := &k.client.cfg; {
+	case cfg.ExpectTenant != nil && cfg.tenant(ctx) == nil:
+		return cfg.ExpectTenant(cfg.authorize(ctx, k.token), node.conn)
+	case k.command == nil || !k.followsToken(ctx):
+		return "", nil
+	case k.unknown && k.expected != "":
+		return k.expected, nil
 	}
-	return cfg.ExpectTenant(cfg.authorize(ctx, k.token), node.conn)
+	if known := k.client.ownTenant.Load(); known != nil {
+		return *known, nil
+	}
+	return k.lookUpTenant(ctx, node)
 }
 
-// noteTenant remembers the tenant that the last attempt's answer has named. a is nil after a success, and known is what
-// the client knew before the attempt.
-func (k *call) noteTenant(ctx context.Context, a *answer, known *tokenTenant) {
-	// A caller's own metadata can have another token or tenant than the client's.
-	if own, _ := metadata.FromOutgoingContext(ctx); k.client.cfg.tenant(ctx) != nil || len(own["authorization"])+len(own[header.Tenant]) > 0 {
-		return
+// lookUpTenant asks a node for the token's tenant. It asks for the command's outcome, which has no effect, and whose
+// answer names the tenant even if it is a refusal.
+func (k *call) lookUpTenant(ctx context.Context, node *endpoint) (string, error) {
+	var trailer metadata.MD
+	_, err := node.service.Outcome(k.client.cfg.authorize(ctx, k.token), &writv1.OutcomeRequest{
+		Entity: k.command.GetEntity(), CommandType: string(k.command.GetCommand().MessageName()),
+		IdempotencyKey: k.command.GetIdempotencyKey(), IdempotencyKeyBytes: k.command.GetIdempotencyKeyBytes(),
+	}, grpc.Trailer(&trailer))
+	tenant := tenantIn(trailer)
+	// A proxy may refuse this method. The first answer to a command then names the tenant.
+	if code := status.Code(err); tenant == "" && code != codes.OK && code != codes.Unimplemented && code != codes.PermissionDenied {
+		return "", err
 	}
-	if k.tenant != "" && (known == nil || *known != tokenTenant{k.token, k.tenant}) {
-		k.client.ownTenant.Store(&tokenTenant{k.token, k.tenant})
+	k.client.ownTenant.Store(&tenant)
+	return tenant, nil
+}
+
+// noteTenant remembers the tenant that the last attempt's answer has named, and reports whether the command should follow
+// its token there. a is nil after a success.
+func (k *call) noteTenant(ctx context.Context, a *answer) (follows bool) {
+	moved := a != nil && a.rejected == nil && a.err.Details[grpcerr.ExpectedTenantDetail] != ""
+	if moved {
+		k.tenant = a.err.Details[grpcerr.TenantDetail]
 	}
-	if a == nil || a.rejected != nil || k.command == nil || !k.unknown {
-		return
+	if known := k.client.ownTenant.Load(); k.tenant != "" && (known == nil || *known != k.tenant) && k.followsToken(ctx) {
+		k.client.ownTenant.Store(new(k.tenant))
 	}
-	k.pin.set(k.token, cmp.Or(k.tenant, a.err.Details[grpcerr.TenantDetail]), known)
-	if a.err.Details[grpcerr.ExpectedTenantDetail] != "" {
+	if moved && k.command != nil && k.unknown {
 		a.err.Reason = ReasonOutcomeUnknown
 		a.err.Message = "the command may have been executed, and is not repeated: " + a.err.Message
 	}
+	return moved && k.command != nil && !k.unknown && k.expected != "" && k.client.cfg.ExpectTenant == nil
 }
 
 // tenantIn returns the tenant that a unary call's trailer names, or "".

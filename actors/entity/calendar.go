@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"strings"
 	"time"
-	_ "time/tzdata" // a container image may have no zone database
 
 	"writ/internal/base/util/cron"
+	"writ/internal/base/util/zones"
 )
 
 // maxMonths is the largest value of Timer.Months. It keeps the time of a timer's second occurrence within the
@@ -27,7 +27,7 @@ const (
 // [Context.SetTimer] with an invalid timer fails the handler, so call Validate first if the values
 // come from a customer, and pass its error on:
 //
-//	t := entity.Timer{Cron: cmd.GetCron(), Zone: cmd.GetZone(), Command: &shopv1.Report{}}
+//	t := entity.Timer{Cron: cmd.GetCron(), Zone: cmd.GetZone(), CatchUp: entity.CatchUpOnce, Command: &shopv1.Report{}}
 //	if err := t.Validate(); err != nil {
 //		return nil, c.Invalid("cron", "%v", err)
 //	}
@@ -66,9 +66,9 @@ func (t *Timer) Calendar(start time.Time) (*Calendar, error) {
 	case t.Months < 0 || t.Months > maxMonths:
 		return nil, fmt.Errorf("the value of Months is %d: give 1 to %d", t.Months, maxMonths)
 	}
-	zone, err := time.LoadLocation(t.Zone)
-	if err != nil || zone == time.Local { //nolint:gosmopolitan // refused, because it differs between nodes
-		return nil, fmt.Errorf("the Zone %.64q is not an IANA time zone, such as Europe/Berlin", t.Zone)
+	zone, err := zones.Load(t.Zone)
+	if err != nil {
+		return nil, fmt.Errorf("the Zone %w", err)
 	}
 	if !t.Anchor.IsZero() {
 		start = t.Anchor
@@ -103,6 +103,19 @@ func (c *Calendar) After(t time.Time) time.Time {
 			return at
 		}
 	}
+}
+
+// Resume returns the time after which the occurrence that follows a pending one is found. That one is due at the given
+// time, by rules under which the zone had the given offset then. If the rules have changed since, its local time is
+// now another instant, at which it must not fire again.
+func (c *Calendar) Resume(due time.Time, offset time.Duration) time.Time {
+	switch {
+	case c.cron == nil: // no change of the rules moves a monthly occurrence by days
+		return due.Add(2 * offsetRange)
+	case c.cron.IsInterval(), offset == c.offset(due):
+		return due
+	}
+	return c.instant(due.UTC().Add(offset))
 }
 
 // cronAfter returns the first time after t that matches the cron expression. Around a daylight saving change,

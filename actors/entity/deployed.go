@@ -67,7 +67,7 @@ func (p portable) Define(from entityext.Deployed[handlerFunc]) {
 	for _, s := range kind.GetSchedules() {
 		t := Timer{
 			Command: from.Message(s.GetCommand()).New().Interface(), Cron: s.GetCron(), Zone: s.GetZone(),
-			Every: s.GetEvery().AsDuration(), After: s.GetAfter().AsDuration(), CatchUp: CatchUp(s.GetCatchUp()),
+			Every: s.GetEvery().AsDuration(), After: s.GetAfter().AsDuration(), CatchUp: CatchUpOnce + CatchUp(s.GetCatchUp()),
 		}
 		if s.GetAt() != nil {
 			t.At = s.GetAt().AsTime()
@@ -183,7 +183,7 @@ func (p portable) Describe() (*appv1.Kind, error) {
 		errs = append(errs, err)
 		schedule := &appv1.Schedule{
 			Name: strings.TrimPrefix(s.Name, SchedulePrefix), Id: s.Entity.ID, Tenants: []string{s.Entity.Tenant}, Command: string(proto.MessageName(t.Command)), Data: data,
-			Cron: t.Cron, Zone: t.Zone, Every: optionalDuration(t.Every), After: optionalDuration(t.After), CatchUp: appv1.Schedule_CatchUp(t.CatchUp),
+			Cron: t.Cron, Zone: t.Zone, Every: optionalDuration(t.Every), After: optionalDuration(t.After), CatchUp: appv1.Schedule_CatchUp(t.CatchUp - CatchUpOnce),
 		}
 		if !t.At.IsZero() {
 			schedule.At = timestamppb.New(t.At)

@@ -192,9 +192,10 @@ type Definition struct {
 	schedules []Schedule
 	sagas     []*sagaDefinition
 
-	sinks   []sinkDeclaration
-	calls   map[sinkCall]answerFunc // nil for a request without an answer
-	answers *Handler                // nil unless a request has an answer
+	sinks    []sinkDeclaration
+	calls    map[sinkCall]answerFunc // nil for a request without an answer
+	unknowns map[sinkCall]answerFunc // for each request to an entity; nil parks an unknown outcome
+	answers  *Handler                // nil unless a request has an answer
 
 	internal bool
 	// carrier is the handler of a special event that wraps a command, so that the command is delivered on a

@@ -56,8 +56,8 @@ func (d Requester[S, C, R]) EmitWith(c *Context, id string, command C, options E
 	c.EmitWith(To(d.to, id), command, options)
 }
 
-// OnAnswer defines the event handler that receives exactly one answer for each request. [Context.Source] is the
-// entity that has answered.
+// OnAnswer defines the event handler that receives the answer to each request whose outcome is known. [Context.Source]
+// is the entity that has answered.
 func (d Requester[S, C, R]) OnAnswer(k *Kind[S], fn func(*Context, S, Answer[C, R]) error) {
 	var command C
 	var reply R
@@ -68,9 +68,9 @@ func (d Requester[S, C, R]) OnAnswer(k *Kind[S], fn func(*Context, S, Answer[C, 
 		return
 	}
 	d.attached.Store(true)
-	declared := &appv1.Request{Kind: d.to, Command: nameOf(messageType(command)), Reply: nameOf(messageType(reply))}
+	declared := &appv1.Request{Kind: d.to, Command: nameOf(messageType(command)), Reply: nameOf(messageType(reply)), Unknown: appv1.Request_PARK}
 	k.def.addRequest(declared, func(c *Context, s proto.Message, raw *sinkv1.Answer) error {
-		a := Answer[C, R]{Expired: raw.GetExpired(), Unknown: raw.GetUnknown()}
+		a := Answer[C, R]{Expired: raw.GetExpired()}
 		if !raw.GetTaken() {
 			a.Declined = (&Rejection{Code: Code(raw.GetCode()), Reason: raw.GetReason(), Message: raw.GetMessage()}).With(raw.GetDetails())
 		}
@@ -83,12 +83,47 @@ func (d Requester[S, C, R]) OnAnswer(k *Kind[S], fn func(*Context, S, Answer[C, 
 	})
 }
 
+// UnknownAnswer says that a request may or may not have taken effect, for example because the entity has deferred its
+// reply and never completed it.
+type UnknownAnswer[C proto.Message] struct {
+	Request C
+	// Reason is stable, such as REPLY_TIMEOUT. Message is for people.
+	Reason, Message string
+}
+
+// OnUnknown defines the event handler that receives an unknown outcome in place of an answer. Without one, such an
+// outcome parks its lane. Call it after [Requester.OnAnswer].
+func (d Requester[S, C, R]) OnUnknown(k *Kind[S], fn func(*Context, S, UnknownAnswer[C]) error) {
+	var command C
+	k.def.mustBeOpen("a request to " + d.to)
+	call := sinkCall{d.to, proto.MessageName(command)}
+	if earlier, answered := k.def.unknowns[call]; fn == nil || !answered || earlier != nil {
+		k.def.wrong("the unknown outcomes of request %s need one handler, which is defined after OnAnswer", call.request)
+		return
+	}
+	entityext.FindRequest(entityext.Of(k.def).Requests, d.to, string(call.request)).Unknown = appv1.Request_HANDLE
+	k.def.unknowns[call] = func(c *Context, s proto.Message, raw *sinkv1.Answer) error {
+		a := UnknownAnswer[C]{messageType(command).New().Interface().(C), raw.GetReason(), raw.GetMessage()}
+		if err := decodeKnown(raw.GetEvent().GetValue(), a.Request); err != nil {
+			return c.Reject(FailedPrecondition, "UNREADABLE_ANSWER", "the answer of %v cannot be read: %v", c.source, err)
+		}
+		return fn(c, s.(S), a)
+	}
+}
+
+// addRequest records a request and the handler of its answers. That handler also gets unknown outcomes, unless the
+// declaration parks them.
 func (d *Definition) addRequest(r *appv1.Request, answer answerFunc) {
 	if !validKindName(r.GetKind()) {
 		d.wrong("request %s goes to %.64q, which is not the name of a kind", r.GetCommand(), r.GetKind())
 	}
 	entityext.Of(d).Requests = append(entityext.Of(d).Requests, r)
-	d.onAnswer("kind", sinkCall{r.GetKind(), protoreflect.FullName(r.GetCommand())}, answer)
+	call := sinkCall{r.GetKind(), protoreflect.FullName(r.GetCommand())}
+	d.onAnswer("kind", call, answer)
+	d.unknowns[call] = answer
+	if r.GetUnknown() == appv1.Request_PARK {
+		d.unknowns[call] = nil
+	}
 }
 
 // mustBeOpen panics if the kind is registered, because its definition is then read without a lock.

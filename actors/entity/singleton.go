@@ -14,7 +14,7 @@ import (
 // having been sent. It is created in each of the given tenants, or in "default" if none is given. An entity
 // can have several schedules with different names.
 //
-// The timer must set Command, and either Cron or Every. If it sets Every, it is due at each multiple of that
+// The timer must set Command, CatchUp, and either Cron or Every. If it sets Every, it is due at each multiple of that
 // interval, shifted by the duration in After. For example, {Every: 24 * time.Hour, After: 3 * time.Hour} is
 // due daily at 03:00 UTC. The multiples are counted from the Unix epoch, or from the field At if it is set, so
 // restarts do not shift the schedule. Setting At only aligns the due times; it does not delay the first one.
@@ -117,5 +117,5 @@ func (s *Schedule) check(d *Definition) error {
 		return err
 	}
 	_, err := proto.Marshal(s.Timer.Command)
-	return err
+	return errors.Join(err, s.Timer.checkCatchUp())
 }

@@ -1,10 +1,9 @@
 package entity
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"log/slog"
+	"regexp"
 	"sync/atomic"
 
 	"google.golang.org/protobuf/proto"
@@ -45,7 +44,7 @@ func NewSink[Q, A, S proto.Message](kind Name[S], name, settings string) Sink[S,
 
 // AcceptUnknownEnums returns a copy of the declaration for a receiver that adds enum values. A name that the
 // reply's type does not declare then reads as the zero value, instead of parking the answer. [Answer.Body]
-// still has the name. An undeclared member of a string enum is passed on as it is, without a warning.
+// still has the name. An undeclared member of a string enum is passed on as it is.
 func (d Sink[S, Q, A]) AcceptUnknownEnums() Sink[S, Q, A] {
 	d.discard.UnknownEnums = true
 	return d
@@ -98,8 +97,7 @@ func (d Sink[S, Q, A]) admit(c *Context, request Q) {
 type Answer[Q, A proto.Message] struct {
 	Request Q
 	// Reply is the receiver's JSON body, decoded into the message type A. Fields that A lacks are dropped.
-	// Reply is never nil. It is empty if there is no body, or if the request was declined with a body that
-	// cannot be decoded as A.
+	// Reply is never nil. It is empty if the request was declined with a body that cannot be decoded as A.
 	Reply A
 	// Declined is nil if the receiver accepted the request. Otherwise it says why the receiver declined. A
 	// declined request had no effect and is not repeated.
@@ -115,24 +113,21 @@ type Answer[Q, A proto.Message] struct {
 	Body    []byte
 	// Expired is true if the request was declined because of its deadline. See [EmitOptions].
 	Expired bool
-	// Unknown is true if an entity has deferred its reply and never completed it. The command may have taken effect
-	// although Declined is set, so check Unknown first. It is never true for a sink.
-	Unknown bool
 }
 
 // OnAnswer defines the event handler that receives the sink's answers, exactly one for each request. A
 // temporary failure or a misconfigured sink does not produce an answer: in those cases the sink retries or
 // parks the request.
 //
-// If the receiver accepted a request but the body of its reply cannot be decoded as A, the answer is parked
-// until you deploy a version that can decode it.
+// If the receiver accepted a request, but its body is not an A, or lacks a required value or an enum without a default,
+// the answer is parked until you deploy a version that can decode it. An empty body counts as an empty object.
 func (d Sink[S, Q, A]) OnAnswer(k *Kind[S], fn func(*Context, S, Answer[Q, A]) error) {
 	if fn == nil {
 		k.def.wrong("the answer handler of sink %s is nil", d.name)
 	}
 	d.use.answered.Store(true)
 	d.attach(k, func(c *Context, s proto.Message, raw *sinkv1.Answer) error {
-		answer, err := decodeAnswer[Q, A](c, raw, d.discard)
+		answer, err := decodeAnswer[Q, A](raw, d.discard)
 		if err != nil {
 			return c.Reject(FailedPrecondition, "UNREADABLE_ANSWER", "the answer of sink %s to call %s cannot be read: %v", d.name, raw.GetEventId(), err)
 		}
@@ -159,6 +154,9 @@ func (d Sink[S, Q, A]) attach(k *Kind[S], answer answerFunc) {
 		def.wrong("the request and the reply of sink %s must be generated messages that are linked into the program", d.name)
 		return
 	}
+	if regexp.MustCompile(`"plain_decimals"\s*:\s*false`).MatchString(d.settings) {
+		def.wrong(`sink %s always gets plain decimals: remove its setting "plain_decimals"`, d.name)
+	}
 	def.attach(sinkDeclaration{declaration{d.name, d.settings}, proto.MessageName(request), proto.MessageName(reply), d.discard}, answer)
 	d.use.attached.Store(true)
 }
@@ -180,7 +178,7 @@ func (d *Definition) onAnswer(what string, call sinkCall, answer answerFunc) {
 		d.wrong("request %s to %s %s is defined twice", call.request, what, call.sink)
 	}
 	if d.calls == nil {
-		d.calls = map[sinkCall]answerFunc{}
+		d.calls, d.unknowns = map[sinkCall]answerFunc{}, map[sinkCall]answerFunc{}
 	}
 	d.calls[call] = answer
 	if answer != nil {
@@ -229,6 +227,13 @@ func (d *Definition) WantsAnswer(sink, request string) bool {
 func (d *Definition) answer(c *Context, state, event proto.Message) (proto.Message, error) {
 	raw := event.(*sinkv1.Answer)
 	call := sinkCall{c.source.Kind, raw.GetEvent().MessageName()}
+	if unknown, isRequest := d.unknowns[call]; isRequest && raw.GetUnknown() {
+		if unknown == nil {
+			return nil, c.Reject(FailedPrecondition, "UNHANDLED_UNKNOWN", "request %s to %v may have taken effect (%s), and kind %q has no handler for unknown outcomes: "+
+				"deploy one and replay the lane, or find out what has happened and skip the answer", call.request, c.source, raw.GetReason(), d.name)
+		}
+		return nil, unknown(c, state, raw)
+	}
 	if answer := d.calls[call]; answer != nil {
 		return nil, answer(c, state, raw)
 	}
@@ -238,14 +243,11 @@ func (d *Definition) answer(c *Context, state, event proto.Message) (proto.Messa
 	return nil, c.Reject(NotFound, "UNKNOWN_ANSWER", "kind %q does not handle the answers of sink %s to %s", d.name, call.sink, call.request)
 }
 
-func decodeAnswer[Q, A proto.Message](c *Context, raw *sinkv1.Answer, discard commandjson.Discard) (a Answer[Q, A], err error) {
+func decodeAnswer[Q, A proto.Message](raw *sinkv1.Answer, discard commandjson.Discard) (a Answer[Q, A], err error) {
 	a = Answer[Q, A]{
 		Request: messageType(a.Request).New().Interface().(Q), Reply: messageType(a.Reply).New().Interface().(A),
 		Declined: whyDeclined(raw), Settled: raw.GetSettled(), ID: raw.GetEventId(),
 		Status: int(raw.GetStatus()), Headers: raw.GetHeaders(), Body: raw.GetBody(), Expired: raw.GetExpired(),
-	}
-	if raw.GetCut() && len(raw.GetBody())+len(raw.GetEvent().GetValue()) == 0 {
-		return a, errors.New("its request and its reply did not fit into a record")
 	}
 	if err := proto.Unmarshal(raw.GetEvent().GetValue(), a.Request); err != nil {
 		return a, fmt.Errorf("its request is not a %s: %w", proto.MessageName(a.Request), err)
@@ -253,21 +255,7 @@ func decodeAnswer[Q, A proto.Message](c *Context, raw *sinkv1.Answer, discard co
 	DropReserved(a.Request)
 	fieldtype.Normalize(a.Request)
 	defer fieldtype.Normalize(a.Reply)
-	if len(a.Body) == 0 || a.Reply.ProtoReflect().Descriptor().Fields().Len() == 0 {
-		return a, nil
-	}
-	if a.Declined != nil {
-		commandjson.DeclinedReply(a.Body, a.Reply)
-		return a, nil
-	}
-	doubt, err := discard.Reply(a.Body, a.Reply)
-	if err != nil {
-		return a, fmt.Errorf("the call took effect, but its body is not a %s (%w): deploy a reply type that fits, or one without fields, and replay the lane; or correct the reply with \"writ sinks settle --happened --reply\"", proto.MessageName(a.Reply), cmp.Or(entityext.CheckUncut(raw), err))
-	}
-	if doubt != nil {
-		c.Log().Warn(entityext.DoubtfulReply, slog.String("sink", c.source.Kind), slog.String("call", a.ID), slog.String("problem", doubt.Error()))
-	}
-	return a, nil
+	return a, entityext.DecodeReply(raw, discard, a.Reply)
 }
 
 func whyDeclined(raw *sinkv1.Answer) error {

@@ -1,6 +1,8 @@
 package entity
 
 import (
+	"errors"
+	"fmt"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -42,7 +44,7 @@ type Timer struct {
 	// Zone is the IANA time zone of Cron or Months, such as "Europe/Berlin".
 	// Empty means UTC.
 	Zone string
-	// CatchUp selects how a repeating timer handles missed occurrences.
+	// CatchUp selects how a repeating timer handles missed occurrences. Every repeating timer must set it.
 	CatchUp CatchUp
 }
 
@@ -51,12 +53,21 @@ type CatchUp int
 
 const (
 	// CatchUpOnce fires once for all missed occurrences.
-	CatchUpOnce CatchUp = iota
+	CatchUpOnce CatchUp = iota + 1
 	// CatchUpSkip skips occurrences that are more than one period old.
 	CatchUpSkip
 	// CatchUpAll fires for every missed occurrence.
 	CatchUpAll
 )
+
+// checkCatchUp returns an error if a repeating timer does not say what becomes of missed occurrences. No default is safe:
+// one choice drops bills, and another multiplies polls.
+func (t *Timer) checkCatchUp() error {
+	if repeats := t.Every != 0 || t.Cron != "" || t.Months != 0; repeats && (t.CatchUp < CatchUpOnce || t.CatchUp > CatchUpAll) {
+		return errors.New("it repeats, so set its CatchUp: CatchUpAll fires for each occurrence that was missed, CatchUpOnce once for all of them, and CatchUpSkip only for the latest")
+	}
+	return nil
+}
 
 // TimerChange is a handler's change to one timer.
 //
@@ -72,6 +83,9 @@ type TimerChange struct {
 // SetTimer sets a timer of this entity. It replaces the one with the same name.
 // The name is 1 to 200 bytes. An invalid timer fails the handler; see [Timer.Validate].
 func (c *Context) SetTimer(name string, t Timer) {
+	if err := t.checkCatchUp(); err != nil {
+		c.fail(fmt.Errorf("timer %.200q: %w", name, err))
+	}
 	c.timers = append(c.timers, TimerChange{Name: name, Set: &t})
 }
 

@@ -38,8 +38,8 @@ func TestRegistryNamesTheKindInEveryProblem(t *testing.T) {
 	entity.Upgrade(k, func(s *testingv1.Sum) *testingv1.Sum { return s })
 	entity.Upgrade(k, func(*testingv1.Act) *testingv1.Told { return nil })
 	entity.Singleton(k, "x", "a", entity.Timer{Command: &accountv1.Deposit{}})
-	entity.Singleton(k, "x", "a", entity.Timer{Every: time.Hour, Command: &accountv1.Withdraw{}})
-	entity.Singleton(k, "x", "b", entity.Timer{Every: time.Hour})
+	entity.Singleton(k, "x", "a", entity.Timer{CatchUp: entity.CatchUpOnce, Every: time.Hour, Command: &accountv1.Withdraw{}})
+	entity.Singleton(k, "x", "b", entity.Timer{CatchUp: entity.CatchUpOnce, Every: time.Hour})
 	entity.Singleton(k, "", "c", entity.Timer{})
 	_, err := entity.NewRegistry(k)
 	wants := []string{
@@ -95,7 +95,7 @@ func ExampleSingleton() {
 	k := account.Account()
 	monday := time.Date(2026, 1, 5, 9, 0, 0, 0, time.UTC)
 	entity.Singleton(k, "child", "pocket-money", entity.Timer{
-		At: monday, Every: 7 * 24 * time.Hour, Command: &accountv1.Deposit{AmountMinor: 500, Currency: "EUR"},
+		At: monday, CatchUp: entity.CatchUpOnce, Every: 7 * 24 * time.Hour, Command: &accountv1.Deposit{AmountMinor: 500, Currency: "EUR"},
 	})
 	fmt.Println(k.Definition().Schedules()[0].Next(monday.AddDate(0, 1, 0)).Format(time.RFC1123))
 	// Output: Mon, 09 Feb 2026 09:00:00 UTC

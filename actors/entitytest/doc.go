@@ -20,7 +20,7 @@
 // invalid output, an event that is rejected or has no handler, and a timer that fails. A node tries an event
 // eight times before it parks the lane; a world parks it at once. When the test returns, the world delivers
 // the remaining events, resends all events and commands to check that duplicates have no effect, and audits
-// its store. After [World.Strict], a timer whose command is rejected is a fault too.
+// its store. A timer whose command is rejected is a fault too.
 //
 // # Time
 //

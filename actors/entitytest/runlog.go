@@ -33,7 +33,6 @@ type runLog struct {
 	events     []*recordv1.Row
 	eventTypes map[lanePosition]string
 	logged     []string
-	strict     bool
 	expected   map[string]bool // the texts passed to ExpectFault; true once such a fault has occurred
 	reported   map[string]bool
 }
@@ -51,13 +50,8 @@ func (w *World) ExpectFault(text string) {
 	w.runLog.expected[text] = false
 }
 
-// Strict turns on additional checks, which are off by default so that existing tests keep passing. After the
-// call, the rejection of a timer's command counts as a fault. Later releases may add checks.
-func (w *World) Strict() {
-	w.runLog.mu.Lock()
-	defer w.runLog.mu.Unlock()
-	w.runLog.strict = true
-}
+// Strict has no effect, because every world is strict.
+func (*World) Strict() {}
 
 // Logged returns the lines that handlers have written with c.Log, as "LEVEL message name=value …". A crash
 // just after a commit loses that commit's lines, so check them only in a test that uses [Run], which injects
@@ -111,15 +105,12 @@ func (j *runLog) committed(rec *recordv1.Record) {
 	}
 }
 
-// checkTimer reports a fault if [World.Strict] is on and commit stores the rejection of a timer's command. It
+// checkTimer reports a fault if commit stores the rejection of a timer's command. It
 // examines the commit instead of relying on the runtime's warning, because a crash can lose that warning.
 func (j *runLog) checkTimer(commit *recordv1.Commit) {
-	j.mu.Lock()
-	strict := j.strict
-	j.mu.Unlock()
 	for _, stored := range keysOf(commit) {
 		command, byTimer := strings.CutPrefix(stored.GetKey().GetCommandType(), "timer ")
-		if outcome := stored.GetOutcome(); strict && byTimer && outcome.GetDecision() == recordv1.Outcome_REJECTED {
+		if outcome := stored.GetOutcome(); byTimer && outcome.GetDecision() == recordv1.Outcome_REJECTED {
 			j.fault(fmt.Sprintf("%s: %s of %v: %s: %s", actors.LogTimerRejected, command, protoref.Entity(commit.GetEntity()), outcome.GetReason(), outcome.GetMessage()))
 		}
 	}

@@ -63,30 +63,42 @@ func TestStoredMessagesLoseReservedFields(t *testing.T) {
 
 func TestMonthlyTimerOutlivesARejection(t *testing.T) {
 	t.Parallel()
-	for _, strict := range []bool{false, true} {
-		var due []string
-		entitytest.Run(t, renewing(func(c *entity.Context) {
-			c.SetTimer("renew", entity.Timer{Months: 1, CatchUp: entity.CatchUpAll, Command: &testingv1.Renew{}})
-		}, func(c *entity.Context, s *num) error {
-			due = append(due, c.Due().Format("Jan 2"))
-			if c.Due().Month() == time.March {
-				return c.Reject(entity.FailedPrecondition, "NO_CARD", "no card")
-			}
-			return increment(c, s)
-		}, entity.Private()), func(t *testing.T, w *entitytest.World) {
-			if strict {
-				w.Strict()
-				w.ExpectFault("NO_CARD")
-			}
-			w.Outage(30 * day)
-			entitytest.Call(t, w.Client(), act, "a", &text{})
-			w.Outage(95 * day)
-			w.Advance(time.Second)
-			want(t, w, "a", 2)
-		})
-		if !slices.Equal(due, []string{"Feb 29", "Mar 31", "Apr 30"}) {
-			t.Errorf("due at %v", due)
+	var due []string
+	entitytest.Run(t, renewing(func(c *entity.Context) {
+		c.SetTimer("renew", entity.Timer{Months: 1, CatchUp: entity.CatchUpAll, Command: &testingv1.Renew{}})
+	}, func(c *entity.Context, s *num) error {
+		due = append(due, c.Due().Format("Jan 2"))
+		if c.Due().Month() == time.March {
+			return c.Reject(entity.FailedPrecondition, "NO_CARD", "no card")
 		}
+		return increment(c, s)
+	}, entity.Private()), func(t *testing.T, w *entitytest.World) {
+		w.ExpectFault("NO_CARD")
+		w.Outage(30 * day)
+		entitytest.Call(t, w.Client(), act, "a", &text{})
+		w.Outage(95 * day)
+		w.Advance(time.Second)
+		want(t, w, "a", 2)
+	})
+	if !slices.Equal(due, []string{"Feb 29", "Mar 31", "Apr 30"}) {
+		t.Errorf("due at %v", due)
+	}
+}
+
+func TestRepeatingTimerNamesItsCatchUp(t *testing.T) {
+	t.Parallel()
+	daily := entity.Timer{Cron: "@daily", Command: &testingv1.Renew{}}
+	kinds := renewing(func(c *entity.Context) { c.SetTimer("renew", daily) }, increment)
+	entitytest.Run(t, kinds, func(t *testing.T, w *entitytest.World) {
+		w.ExpectFault("set its CatchUp")
+		if _, err := w.Client().Submit(t.Context(), act.Kind(), "a", "k", &text{}, client.SubmitOptions{}); err == nil {
+			t.Error("the timer was set")
+		}
+	})
+	scheduled := kinds()
+	entity.Singleton(scheduled[0].(*entity.Kind[*num]), "a", "renew", daily)
+	if _, err := entity.NewRegistry(scheduled...); err == nil || !strings.Contains(err.Error(), "set its CatchUp") {
+		t.Errorf("a schedule: %v", err)
 	}
 }
 
@@ -95,7 +107,7 @@ func TestScheduleByCron(t *testing.T) {
 	at := func(cron string) func() []entity.Definer {
 		return func() []entity.Definer {
 			kinds := doing(nil)()
-			entity.Singleton(kinds[0].(*entity.Kind[*num]), "a", "report", entity.Timer{Cron: cron, Zone: "Asia/Tokyo", Command: &num{Value: 1}})
+			entity.Singleton(kinds[0].(*entity.Kind[*num]), "a", "report", entity.Timer{CatchUp: entity.CatchUpOnce, Cron: cron, Zone: "Asia/Tokyo", Command: &num{Value: 1}})
 			return kinds
 		}
 	}

@@ -71,7 +71,7 @@ func want(t *testing.T, w *entitytest.World, id string, n int64) {
 func TestAYearOfTimers(t *testing.T) {
 	t.Parallel()
 	daily := doing(func(c *entity.Context) {
-		c.SetTimer("daily", entity.Timer{After: day, Every: day, Command: &num{Value: 1}})
+		c.SetTimer("daily", entity.Timer{After: day, CatchUp: entity.CatchUpOnce, Every: day, Command: &num{Value: 1}})
 	})
 	entitytest.Run(t, daily, func(t *testing.T, w *entitytest.World) {
 		entitytest.Call(t, w.Client(), act, "a", &text{})
@@ -154,7 +154,7 @@ func TestDeployUpgradesIndexesAndStartsSingletons(t *testing.T) {
 			return s, nil
 		})
 		entity.Index(k, "marks", (*text).GetValue)
-		entity.Singleton(k, "a", "noon", entity.Timer{Every: day, After: 12 * time.Hour, Command: &text{Value: "+"}})
+		entity.Singleton(k, "a", "noon", entity.Timer{CatchUp: entity.CatchUpOnce, Every: day, After: 12 * time.Hour, Command: &text{Value: "+"}})
 		return []entity.Definer{k}
 	}
 	entitytest.Explore(t, doing(nil), func(t *testing.T, w *entitytest.World) {

@@ -16,6 +16,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
 	"writ/internal/base/fieldtype"
+	recordv1 "writ/proto/writ/record/v1"
 )
 
 // foreignFields holds the JSON form of a message's fields that only other apps declare. Workers keep unknown
@@ -29,17 +30,17 @@ type foreignFields struct {
 
 // takeForeign moves the fields that the emitter's app has never declared, but another app does, out of a message.
 // It returns nil if there are none.
-func (k *sink) takeForeign(emitter string, m protoreflect.Message) *foreignFields {
+func (k *sink) takeForeign(row *recordv1.Row, m protoreflect.Message) *foreignFields {
 	var found *foreignFields
 	for f, v := range m.Range {
 		if fieldtype.Element(f).Message() != nil {
-			found = found.with(f.TextName(), k.takeForeignIn(emitter, f, v))
+			found = found.with(f.TextName(), k.takeForeignIn(row, f, v))
 		}
 	}
 	var kept []byte
 	records := splitByNumber(m.GetUnknown())
 	for _, number := range slices.Sorted(maps.Keys(records)) {
-		name, value, ok := k.readForeign(emitter, m, number, records[number])
+		name, value, ok := k.readForeign(row, m, number, records[number])
 		if !ok {
 			kept = append(kept, records[number]...)
 			continue
@@ -58,18 +59,18 @@ func (k *sink) takeForeign(emitter string, m protoreflect.Message) *foreignField
 }
 
 // takeForeignIn calls takeForeign for the messages in a field.
-func (k *sink) takeForeignIn(emitter string, f protoreflect.FieldDescriptor, v protoreflect.Value) (found *foreignFields) {
+func (k *sink) takeForeignIn(row *recordv1.Row, f protoreflect.FieldDescriptor, v protoreflect.Value) (found *foreignFields) {
 	switch {
 	case f.IsMap():
 		for key, element := range v.Map().Range {
-			found = found.with(key.String(), k.takeForeign(emitter, element.Message()))
+			found = found.with(key.String(), k.takeForeign(row, element.Message()))
 		}
 	case f.IsList():
 		for i := range v.List().Len() {
-			found = found.with(strconv.Itoa(i), k.takeForeign(emitter, v.List().Get(i).Message()))
+			found = found.with(strconv.Itoa(i), k.takeForeign(row, v.List().Get(i).Message()))
 		}
 	default:
-		found = k.takeForeign(emitter, v.Message())
+		found = k.takeForeign(row, v.Message())
 	}
 	return found
 }
@@ -89,8 +90,8 @@ func splitByNumber(raw []byte) map[protowire.Number][]byte {
 
 // readForeign reads an unknown field of a message with the other apps' copies, and reports whether one of them can.
 // The value is nil if the field must be left out, because the copies disagree or the emitter uses its name.
-func (k *sink) readForeign(emitter string, m protoreflect.Message, number protowire.Number, raw []byte) (name string, value json.RawMessage, ok bool) {
-	if k.everDeclared(emitter, m, number, raw) {
+func (k *sink) readForeign(row *recordv1.Row, m protoreflect.Message, number protowire.Number, raw []byte) (name string, value json.RawMessage, ok bool) {
+	if k.everDeclared(row.GetSource().GetKind(), m, number, raw) {
 		return "", nil, false
 	}
 	registry, seen := entityext.Of(k.cfg.Registry), map[protoreflect.MessageDescriptor]bool{}
@@ -101,7 +102,7 @@ func (k *sink) readForeign(emitter string, m protoreflect.Message, number protow
 		}
 		seen[t.Descriptor()] = true
 		ownName := t.Descriptor().Fields().ByNumber(number).TextName()
-		switch members, fits := k.membersOf(emitter, t.New(), raw); {
+		switch members, fits := k.membersOf(row, t.New(), raw); {
 		case !fits:
 		case !ok:
 			name, value, ok = ownName, members[ownName], true
@@ -131,15 +132,18 @@ func (k *sink) everDeclared(emitter string, m protoreflect.Message, number proto
 
 // membersOf decodes fields into an empty message, and returns the members of its JSON form. It reports whether that
 // has lost nothing.
-func (k *sink) membersOf(emitter string, m protoreflect.Message, raw []byte) (members map[string]json.RawMessage, fits bool) {
+func (k *sink) membersOf(row *recordv1.Row, m protoreflect.Message, raw []byte) (members map[string]json.RawMessage, fits bool) {
 	if err := proto.Unmarshal(raw, m.Interface()); err != nil || len(m.GetUnknown()) > 0 {
 		return nil, false
 	}
-	foreign := k.takeForeign(emitter, m)
+	foreign := k.takeForeign(row, m)
 	if _, unknown := entity.DropReserved(m.Interface()); unknown {
 		return nil, false
 	}
-	text, err := k.encode(m.Interface(), foreign)
+	if row.GetZeros() != nil {
+		fieldtype.PlainDecimals(m)
+	}
+	text, err := k.encode(m.Interface(), foreign, nil)
 	if err == nil {
 		err = json.Unmarshal(text, &members)
 	}

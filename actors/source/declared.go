@@ -53,6 +53,23 @@ func (r Readers) checkDeclaration(registry *entity.Registry, text string) error 
 	return nil
 }
 
+// Misfits describes the routes of a source whose commands would refuse every record. The definition may be incomplete.
+func Misfits(registry *entity.Registry, definition string) (all []string) {
+	var given struct {
+		Routes map[string]json.RawMessage `json:"routes"`
+	}
+	_ = json.Unmarshal([]byte(definition), &given) // other checks report what is not valid
+	for _, t := range slices.Sorted(maps.Keys(given.Routes)) {
+		routes, _ := parseRoutes(given.Routes[t], registry, false)
+		for _, r := range routes {
+			if r.misfit != nil {
+				all = append(all, fmt.Sprintf(`route %q: %s will refuse every record, so correct the route's "constants" or "fields": %v`, t, r.Command, r.misfit))
+			}
+		}
+	}
+	return all
+}
+
 // Sign returns the HTTP headers, including the signature, that a sender would use to post the given webhook
 // body now. definition is the source's complete definition, and extraHeaders lists additional
 // headers as "Name: value".

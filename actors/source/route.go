@@ -213,14 +213,17 @@ func (r *route) parse(text []byte, registry *entity.Registry) (err error) {
 	// record.
 	r.types = entityext.Of(registry).Types(r.Kind)
 	trial, err := r.build(r.types, unset)
-	if err != nil {
+	var violations []fieldtype.Violation
+	if omitted, ok := errors.AsType[*commandjson.OmittedError](err); ok && trial != nil {
+		violations = omitted.Fields
+	} else if err != nil {
 		return err
 	}
 	command := handler.Type.New().Interface()
 	if err := proto.Unmarshal(trial.GetValue(), command); err != nil {
 		return err
 	}
-	r.misfit = fieldtype.Error(slices.DeleteFunc(fieldtype.CheckInput(command), r.recordMaySupply))
+	r.misfit = fieldtype.Error(slices.DeleteFunc(append(violations, fieldtype.CheckInput(command)...), r.recordMaySupply))
 	return connectors.OneOf("unknown_fields", r.Unknown, "ignore", "reject")
 }
 

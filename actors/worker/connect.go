@@ -48,7 +48,6 @@ type worker struct {
 	cfg       Config
 	tokens    *bearer.Source
 	app, hash string
-	strict    bool
 	registry  *entity.Registry
 	functions []SinkFunction
 	calls     *calls
@@ -101,7 +100,7 @@ func run(ctx context.Context, cfg Config, app App, registry *entity.Registry, ha
 		ctx, stop := context.WithCancel(ctx)
 		life, finish := context.WithCancel(context.WithoutCancel(ctx))
 		w := &worker{
-			cfg: cfg, tokens: tokens, app: app.Name, hash: hash, strict: app.Strict, registry: registry, functions: app.Functions, seeds: seeds, loops: loops, stuck: stuck, stop: stop,
+			cfg: cfg, tokens: tokens, app: app.Name, hash: hash, registry: registry, functions: app.Functions, seeds: seeds, loops: loops, stuck: stuck, stop: stop,
 			limits: limits, life: life, calls: newCalls(cfg.Logger), dialing: map[string]bool{}, listed: map[string]time.Time{}, connected: map[string]view{},
 		}
 		for _, u := range seeds {
@@ -425,9 +424,6 @@ func (l *link) upgrade(c *upgradedConn) error {
 	query.Set("library_version", libraryVersion)
 	if l.leaving {
 		query.Set("leaving", "1")
-	}
-	if w.strict {
-		query.Set("strict", "1")
 	}
 	req := &http.Request{
 		Method: http.MethodGet, URL: &url.URL{Host: l.url.Host, Path: workerproto.Path, RawQuery: query.Encode()},

@@ -115,9 +115,9 @@ func (e *encoder) timer(t *entity.Timer) *workerproto.Timer {
 	out := &workerproto.Timer{
 		At: instant(t.At), After: t.After.Microseconds(), Command: e.message(t.Command), Event: e.message(t.Event),
 		To: workerproto.Address{Kind: t.To.Kind, ID: t.To.ID}, Every: t.Every.Microseconds(), Cron: t.Cron, Months: t.Months,
-		Anchor: instant(t.Anchor), Zone: t.Zone, CatchUp: "invalid",
+		Anchor: instant(t.Anchor), Zone: t.Zone,
 	}
-	if names := workerproto.CatchUps(); t.CatchUp >= 0 && int(t.CatchUp) < len(names) {
+	if names := workerproto.CatchUps(); t.CatchUp > 0 && int(t.CatchUp) < len(names) {
 		out.CatchUp = names[t.CatchUp]
 	}
 	return out

@@ -40,8 +40,7 @@ type App struct {
 	Messages []proto.Message
 	// Functions holds a function for each request to a sink whose connector is "worker".
 	Functions []SinkFunction
-	// Strict parks the answer of a sink if its reply lacks a required value, or has an undeclared member of a string
-	// enum. Otherwise the node logs a warning. It does not change the manifest.
+	// Strict has no effect, because every app is strict.
 	Strict bool
 }
 

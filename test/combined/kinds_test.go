@@ -205,7 +205,7 @@ func declareData[S proto.Message](h handler, name entity.Name[S], k *entity.Kind
 		entity.Index(k, "group", func(s S) string { return h.indexValue(recordOf(s), h.release) }, entity.Revision(h.indexRevision.of(h.release)))
 	}
 	if h.repeats {
-		entity.Singleton(k, idOf(0), "schedule", entity.Timer{Every: tickInterval, Command: &v1.Tick{Cause: "schedule"}})
+		entity.Singleton(k, idOf(0), "schedule", entity.Timer{CatchUp: entity.CatchUpOnce, Every: tickInterval, Command: &v1.Tick{Cause: "schedule"}})
 	}
 }
 
@@ -346,7 +346,7 @@ func (h handler) handle(c *entity.Context, state proto.Message, in input) (*v1.M
 		h.send(c, s, r)
 	}
 	if h.repeats && s.parent == nil && c.ID() == idOf(1) {
-		c.SetTimer("calendar", entity.Timer{Cron: "* * * * *", Command: &v1.Tick{Cause: "calendar"}})
+		c.SetTimer("calendar", entity.Timer{CatchUp: entity.CatchUpOnce, Cron: "* * * * *", Command: &v1.Tick{Cause: "calendar"}})
 		c.SetTimer("monthly", entity.Timer{Months: 1, CatchUp: entity.CatchUpAll, Command: &v1.Tick{Cause: "monthly"}})
 	}
 	s.state = proto.CloneOf(record)

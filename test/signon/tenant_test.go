@@ -105,6 +105,7 @@ func TestRetryStaysInItsTenant(t *testing.T) {
 	}{
 		"rule removed":             {attempt: patient, cold: true, meanwhile: (*tenants).removeShop, tenant: "acme", unknown: true},
 		"rule removed, no answer":  {attempt: impatient, meanwhile: (*tenants).removeShop, tenant: "acme", unknown: true},
+		"cold, and no answer":      {attempt: impatient, cold: true, meanwhile: (*tenants).removeShop, tenant: "acme", unknown: true},
 		"token of another tenant":  {attempt: impatient, meanwhile: func(c *tenants) { c.use("other") }, tenant: "acme", unknown: true},
 		"renewed":                  {attempt: impatient, meanwhile: func(c *tenants) { c.use("shop") }, tenant: "acme"},
 		"renewed before any reply": {attempt: impatient, cold: true, meanwhile: func(c *tenants) { c.use("shop") }, tenant: "acme"},

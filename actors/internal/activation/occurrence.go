@@ -7,6 +7,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/nanos"
+	"writ/internal/base/util/zones"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -25,13 +26,54 @@ func occurrenceFinder(timer *recordv1.Timer) (after func(int64) int64, err error
 			return nanos.Add(at-since, time.Duration(every))
 		}, nil
 	}
+	calendar, err := calendarOf(timer)
+	if err != nil {
+		return nil, err
+	}
+	return func(at int64) int64 {
+		if at >= timer.GetDue() {
+			if from := resumeAt(calendar, timer); at == timer.GetDue() || at < from {
+				return max(nanos.Due(calendar.After(time.Unix(0, from))), nanos.Add(at, 1))
+			}
+		}
+		return nanos.Due(calendar.After(time.Unix(0, at)))
+	}, nil
+}
+
+func calendarOf(timer *recordv1.Timer) (*entity.Calendar, error) {
 	stored := timer.GetCalendar()
 	set := entity.Timer{Cron: stored.GetCron(), Months: int(stored.GetMonths()), Zone: stored.GetZone()}
 	calendar, err := set.Calendar(time.Unix(0, stored.GetStart()))
 	if calendar == nil {
 		return nil, cmp.Or(err, errors.New("the timer has a calendar that this node does not know"))
 	}
-	return func(at int64) int64 { return nanos.Due(calendar.After(time.Unix(0, at))) }, nil
+	return calendar, nil
+}
+
+// resumeAt returns the time after which a calendar timer's next occurrence is found. See [entity.Calendar.Resume].
+func resumeAt(calendar *entity.Calendar, timer *recordv1.Timer) int64 {
+	offset, known := timer.GetOffset(), timer.GetOffsetAt() == timer.GetDue()
+	if !known {
+		offset = offsetAtDue(timer)
+	}
+	return nanos.Due(calendar.Resume(time.Unix(0, timer.GetDue()), time.Duration(offset)*time.Second))
+}
+
+// noteOffset stores the offset by which a cron timer's new due time has been computed.
+func noteOffset(timer *recordv1.Timer) {
+	if c := timer.GetCalendar(); c.GetCron() != "" && c.GetZone() != "" && timer.GetOffsetAt() != timer.GetDue() {
+		timer.Offset, timer.OffsetAt = offsetAtDue(timer), timer.GetDue()
+	}
+}
+
+// offsetAtDue returns the offset of a timer's zone at its due time, in seconds, by this node's rules.
+func offsetAtDue(timer *recordv1.Timer) int32 {
+	zone, err := zones.Load(timer.GetCalendar().GetZone())
+	if err != nil {
+		return 0 // such a timer does not fire on this node
+	}
+	_, seconds := time.Unix(0, timer.GetDue()).In(zone).Zone()
+	return int32(seconds) //nolint:gosec // less than a day
 }
 
 // latestOccurrence returns the last time, up to and including "now", at which a repeating timer was due. The parameter

@@ -70,7 +70,7 @@ func (rs *replies) attach(c *admission.Call, s *submit) bool {
 	case r.timer == nil:
 		return false
 	case !sameCommand(s, r.timer.GetReply().GetKey()):
-		rs.a.refuseFinally(c, errKeyReused(nil))
+		rs.a.refuseFinally(c, s.errOtherPayload(nil))
 	default:
 		rs.await(c, r, false)
 	}
@@ -133,12 +133,12 @@ func (rs *replies) answerWaits(done completion) {
 			w.call.Refuse(entity.Errorf(entity.OutcomeUnknown, "%v", injected))
 		case !submits:
 			w.call.Answer(outcomeResponse(key, result), nil)
+		case w.first:
+			w.call.Answer(submitResponse(key, result, s.tag, false), nil)
 		default:
-			if !w.first {
-				rs.a.cfg.Metrics.Add(ports.Attached, "", 1)
-				boundary.Count(boundary.Replayed, 1)
-			}
-			w.call.Answer(submitResponse(key, result, s.tag, !w.first), nil)
+			rs.a.cfg.Metrics.Add(ports.Attached, "", 1)
+			boundary.Count(boundary.Replayed, 1)
+			w.call.Answer(s.replayed(key, result), nil)
 		}
 	}
 }

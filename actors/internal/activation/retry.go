@@ -11,6 +11,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/internal/base/entityext"
+	"writ/internal/base/fieldtype"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
@@ -20,7 +21,7 @@ import (
 // executed. Its idempotency key is therefore looked up before the refusal is returned.
 
 // asRetry returns a command that can only be replayed, or nil if it cannot have a stored key. It decodes the
-// payload with every field that it has had. If that fails, the payload counts as equal to any other.
+// payload with every field that it has had. If that fails, the payload cannot be compared.
 func (n *Node) asRetry(body *writv1.SubmitRequest, keyName string, refusal error) *submit {
 	key := keyOf(body)
 	if _, err := parseIssuedAt(body.GetIssuedAt()); err != nil || keyName == "" || key == "" || len(key) > n.cfg.Limits.Key {
@@ -50,6 +51,9 @@ func (n *Node) openRetry(c *admission.Call, ref entity.Ref, def *entity.Definiti
 	s := n.asRetry(body, keyName, refusal)
 	if s == nil || entity.ReasonOf(refusal) != entity.Invalid {
 		return refusal
+	}
+	if h := def.Command(typeName(body.GetCommand())); h != nil {
+		s.schema = fieldtype.Hash(h.Type.Descriptor())
 	}
 	s.def, c.Ref, c.Work = def, ref, s
 	return nil
@@ -118,9 +122,24 @@ func replay(s *submit, stored *recordv1.KeyRecord) (*nodev1.ForwardResponse, err
 		return nil, entity.Errorf(entity.NotExecuted,
 			"the key was stored with fingerprint algorithm %d, which this node does not know", key.GetFingerprintAlgorithm())
 	case !sameCommand(s, key):
-		return nil, errKeyReused(result)
+		return nil, s.errOtherPayload(result)
 	}
-	return submitResponse(key, result, s.tag, true), nil
+	return s.replayed(key, result), nil
+}
+
+// replayed returns the answer to a retry.
+func (s *submit) replayed(key *recordv1.Key, result *recordv1.Outcome) *nodev1.ForwardResponse {
+	res := submitResponse(key, result, s.tag, true)
+	res.GetSubmit().NotCompared = s.command == nil
+	return res
+}
+
+// errOtherPayload refuses a command whose key another has used. The outcome is nil while that command's reply is pending.
+func (s *submit) errOtherPayload(first *recordv1.Outcome) error {
+	if s.command == nil {
+		return s.refusal
+	}
+	return errKeyReused(first)
 }
 
 // errKeyReused says what became of the key's first command, because sending a corrected copy under a new key

@@ -243,8 +243,7 @@ func (sg *sagas) suppliedReply(s *openSaga, at saga.Place, text []byte) (*record
 	}
 	reply := t.New().Interface()
 	discard := entityext.Of(sg.a.def).SinkDiscards[sinkRequest(at.Call)]
-	doubt, err := discard.SuppliedReply(text, reply)
-	if err = cmp.Or(err, sg.judgeDoubt(at.Call, doubt)); err != nil {
+	if err := discard.SuppliedReply(text, reply); err != nil {
 		return nil, fmt.Errorf("the reply is not a %s: %w", t.Descriptor().FullName(), err)
 	}
 	if err := checkReadable(reply); err != nil && !discard.UnknownEnums {

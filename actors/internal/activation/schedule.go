@@ -68,6 +68,9 @@ func (t *timers) declared(name string, stored *recordv1.Timer, now time.Time) (*
 	// period has changed, instead of from the current time.
 	samePeriod := stored.GetEvery() == int64(s.Timer.Every) && stored.GetCalendar().GetCron() == s.Timer.Cron &&
 		stored.GetCalendar().GetZone() == s.Timer.Zone
+	if calendar, err := calendarOf(stored); err == nil && samePeriod { // the zone's rules may have changed
+		due = time.Unix(0, resumeAt(calendar, stored))
+	}
 	if stored != nil && (due.Before(from) || samePeriod && s.Next(due).Equal(due)) {
 		from = due
 	}

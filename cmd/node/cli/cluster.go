@@ -74,6 +74,7 @@ func (c *clusterStatusCommand) Run(ctx context.Context, std streams, cluster *ad
 	printProblemList(std.out, s.GetProblems())
 	printClockSpread(std.out, s)
 	fmt.Fprintln(std.out, formatLine(s))
+	fmt.Fprintf(std.out, "time zone rules %s (on %s)\n", or(s.GetTimeZones(), "unknown"), s.GetNode())
 	printSplitStatus(std.out, s)
 	fmt.Fprintln(std.out, restoredLine(s.GetMeta()))
 	if err := printNodes(std.out, s, c.nodes(s)); err != nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"writ/internal/base/format"
+	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/cluster"
 )
@@ -16,7 +17,16 @@ type clusterUpgradeCommand struct {
 }
 
 func (c *clusterUpgradeCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
-	res, err := c.upgrade(ctx, admin)
+	s, err := c.cluster.Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	res, err := c.upgrade(ctx, admin, s)
+	if err == nil && res.GetTo() >= format.FullRequests {
+		for _, change := range s.GetChangedRequests() {
+			fmt.Fprintln(std.err, oneLine(change))
+		}
+	}
 	switch {
 	case err != nil:
 		return nil, err
@@ -30,12 +40,11 @@ func (c *clusterUpgradeCommand) change(ctx context.Context, std streams, admin n
 	return res, err
 }
 
-func (c *clusterUpgradeCommand) upgrade(ctx context.Context, admin nodev1.AdminServiceClient) (*nodev1.UpgradeResponse, error) {
+func (c *clusterUpgradeCommand) upgrade(ctx context.Context, admin nodev1.AdminServiceClient, s *nodev1.StatusResponse) (*nodev1.UpgradeResponse, error) {
 	if !c.DryRun {
 		return admin.Upgrade(ctx, &nodev1.UpgradeRequest{})
 	}
-	s, err := statusToPreview(ctx, c.cluster)
-	if err != nil {
+	if err := adminclient.KnowsShards(s); err != nil {
 		return nil, err
 	}
 	from, to, err := cluster.PreviewUpgrade(s.GetMeta())

@@ -47,7 +47,7 @@ func visitsApp(second bool) worker.App {
 			return s, nil
 		})
 		entity.IndexField(k, "cause", "cause")
-		entity.Singleton(k, "clock", "tick", entity.Timer{Every: 200 * time.Millisecond, Command: &v1.Remind{}})
+		entity.Singleton(k, "clock", "tick", entity.Timer{CatchUp: entity.CatchUpOnce, Every: 200 * time.Millisecond, Command: &v1.Remind{}})
 	}
 	return worker.App{Name: "visits.v1", Kinds: []entity.Definer{k}}
 }

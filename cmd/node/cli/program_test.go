@@ -49,7 +49,7 @@ func TestOwnFlags(t *testing.T) {
 			}
 			return s, nil
 		})
-		entity.Singleton(k, "only", "tick", entity.Timer{Every: flags.Every, Command: &testingv1.Act{Text: flags.Word}})
+		entity.Singleton(k, "only", "tick", entity.Timer{CatchUp: entity.CatchUpOnce, Every: flags.Every, Command: &testingv1.Act{Text: flags.Word}})
 		return []entity.Definer{k}, nil
 	}}
 	dev := []string{"dev", "--nodes", "1", "--shards", "1", "--dir", t.TempDir(), "--base-port", freePorts(t)}

@@ -24,7 +24,7 @@ type delivery = *storev1.Delivery
 
 // deliveriesApp passes each command to the sink "vendor", under the key that the entity's id has before a dot. The
 // state is the vendor's reply. The kind "trip" does the same in a saga, and has a fee that is no decimal meanwhile.
-func deliveriesApp(strict bool, indexed string) worker.App {
+func deliveriesApp(indexed string) worker.App {
 	const deliveries, trips entity.Name[delivery] = "delivery", "trip"
 	k, vendor := deliveries.Kind(), entity.NewSink[delivery, delivery](deliveries, "vendor", "")
 	entity.IndexField(k, "first", indexed)
@@ -49,7 +49,7 @@ func deliveriesApp(strict bool, indexed string) worker.App {
 		s.Fee = reply.GetFee()
 		return book.Finish(s), nil
 	})
-	return worker.App{Name: "store.v1", Kinds: []entity.Definer{k, trip}, Strict: strict}
+	return worker.App{Name: "store.v1", Kinds: []entity.Definer{k, trip}}
 }
 
 // replyRig runs deliveriesApp. Its vendor answers with the reply that is stored for a key, and otherwise leaves the
@@ -59,7 +59,7 @@ type replyRig struct {
 	replies, requests sync.Map
 }
 
-func newReplyRig(t *testing.T, strict bool) *replyRig {
+func newReplyRig(t *testing.T) *replyRig {
 	t.Helper()
 	r := &replyRig{t: t, attempts: map[string][]time.Time{}, Cluster: nodetest.Start(t, 1, account.Kinds, withAPI)}
 	server := virtual.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
@@ -75,9 +75,9 @@ func newReplyRig(t *testing.T, strict bool) *replyRig {
 	}))
 	t.Cleanup(server.Close)
 	r.url = server.URL
-	runWorker(t, r.Addresses("n1").HTTP, deliveriesApp(strict, "fee"))
-	r.writ("deploy --file "+manifestFileOf(t, deliveriesApp(strict, "fee")), "exit 0")
-	r.define(`"plain_decimals": true,`, `"unknown": "park"`)
+	runWorker(t, r.Addresses("n1").HTTP, deliveriesApp("fee"))
+	r.writ("deploy --file "+manifestFileOf(t, deliveriesApp("fee")), "exit 0")
+	r.define("", `"unknown": "park"`)
 	return r
 }
 
@@ -91,24 +91,20 @@ func (r *replyRig) shows(line, text string) {
 	awaitText(r.t, func() string { return r.writ(line) }, text)
 }
 
-func TestRepliesAreChecked(t *testing.T) {
-	for _, strict := range []bool{false, true} {
-		t.Run(fmt.Sprint("strict=", strict), func(t *testing.T) {
-			virtual.Test(t, func(t *testing.T) { testRepliesAreChecked(t, strict) })
-		})
-	}
-}
+func TestRepliesAreChecked(t *testing.T) { virtual.Test(t, testRepliesAreChecked) }
 
-func testRepliesAreChecked(t *testing.T, strict bool) {
-	r := newReplyRig(t, strict)
+func testRepliesAreChecked(t *testing.T) {
+	r := newReplyRig(t)
 	for id, tt := range map[string]struct {
 		reply, state string
 		parks        bool
 	}{
 		"number":  {`{"fee": 12345678901234567890.50}`, "12345678901234567890.50", false},
 		"date":    {`{"fee": "1", "deliver_on": "2027-01-05T00:00:00Z"}`, "", true},
-		"missing": {`{"status": "cancelled"}`, "cancelled", strict},
-		"member":  {`{"fee": "7.25", "status": "FAILED"}`, "FAILED", strict},
+		"missing": {`{"status": "cancelled"}`, "", true},
+		"empty":   {"", "", true},
+		"error":   {`{"error": "card expired"}`, "", true},
+		"member":  {`{"fee": "7.25", "status": "FAILED"}`, "", true},
 	} {
 		r.replies.Store(id, tt.reply)
 		r.send(id)
@@ -132,11 +128,9 @@ func testRepliesAreChecked(t *testing.T, strict bool) {
 
 	r.replies.Store("saga", `{"fee": 2.5, "status": "FAILED"}`)
 	r.writ(`submit --kind trip --id saga --key k --command Delivery --data {"fee":"1"} --timeout 2s`)
-	if strict {
-		r.shows("sagas show --entity trip/saga", "must be one of")
-		r.writ(`sagas settle --entity trip/saga --happened --yes --reply {"status":"open"}`, "fee: is required")
-		r.writ(`sagas settle --entity trip/saga --happened --yes --reply {"fee":2.5}`, "exit 0")
-	}
+	r.shows("sagas show --entity trip/saga", "must be one of")
+	r.writ(`sagas settle --entity trip/saga --happened --yes --reply {"status":"open"}`, "fee: is required")
+	r.writ(`sagas settle --entity trip/saga --happened --yes --reply {"fee":2.5}`, "exit 0")
 	r.shows("read --kind trip --id saga", "2.5")
 
 	r.send("lost")
@@ -144,7 +138,8 @@ func testRepliesAreChecked(t *testing.T, strict bool) {
 	const settle = "sinks settle vendor lost --happened --reply "
 	r.writ(settle+`{"fee":"0,35"} --dry-run`, "exit 1", "must be a decimal")
 	r.writ(settle+`{"fee":"1","deliver_on":"05.01.2027"}`, "exit 1", "must be a date")
-	r.writ(settle+`{"status":"open"} --dry-run`, map[bool]string{false: "exit 0", true: "exit 1"}[strict], "fee: is required")
+	r.writ(settle+`{"status":"open"} --dry-run`, "exit 1", "fee: is required")
+	r.writ("sinks settle vendor lost --happened", "exit 1", "needs the receiver's reply")
 	r.writ(settle+`{"fee":0.35}`, "exit 0")
 	r.shows("read --kind delivery --id lost", "0.35")
 	r.shows("audit --deep", "exit 0")
@@ -158,9 +153,9 @@ func TestDeployNamesIndexesAndRoutesTheirConstants(t *testing.T) {
 }
 
 func testDeployNamesIndexesAndRoutesTheirConstants(t *testing.T) {
-	r := newReplyRig(t, false)
-	r.writ("deploy --dry-run --file "+manifestFileOf(t, deliveriesApp(false, "status")), "exit 0", `the index "first" change`, `listed under "open"`)
-	other := deliveriesApp(false, "fee")
+	r := newReplyRig(t)
+	r.writ("deploy --dry-run --file "+manifestFileOf(t, deliveriesApp("status")), "exit 0", `the index "first" change`, `listed under "open"`)
+	other := deliveriesApp("fee")
 	other.Name = "other.v1"
 	r.writ("deploy --dry-run --force --file "+manifestFileOf(t, other), "exit 0", "would be refused", "belongs to the app store.v1")
 
@@ -184,7 +179,7 @@ func TestVerdictsApplyOnlyToTheirCalls(t *testing.T) {
 }
 
 func testVerdictsApplyOnlyToTheirCalls(t *testing.T) {
-	r := newReplyRig(t, false)
+	r := newReplyRig(t)
 	parked := func(attempts int) {
 		t.Helper()
 		r.shows("sinks settle vendor --json", fmt.Sprintf(`"attempts":%d`, attempts))
@@ -233,7 +228,7 @@ func testReadsOfOtherTenants(t *testing.T) {
 	tokens := withTokens(t, `{"client": "beta", "viewer": {"tenant": "ops", "may": ["view"]}, "pipeline": {"tenant": "ops", "may": ["deploy"]}}`)
 	n := startNode(t, func(cfg *node.Config) {
 		tokens(cfg)
-		cfg.Kinds = deliveriesApp(false, "fee").Kinds
+		cfg.Kinds = deliveriesApp("fee").Kinds
 	})
 	as := func(token, line string) result {
 		return towards("--addr", n.Addresses().GRPC, "--token", token)(t, strings.Fields(line)...)

@@ -114,6 +114,9 @@ func (c *submitCommand) runOne(ctx context.Context, std streams, cl *client.Clie
 	if out.Replayed {
 		what = "replayed: an earlier call with this key was executed"
 	}
+	if out.NotCompared {
+		what += "; the payload was not compared, because the command's schema has changed"
+	}
 	fmt.Fprintf(std.err, "%s; accepted %s, version %d\n", what, out.AcceptedAt.Format(time.RFC3339Nano), out.Version)
 	return nil
 }

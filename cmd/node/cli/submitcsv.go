@@ -10,6 +10,7 @@ import (
 
 	"writ/actors/client"
 	"writ/internal/base/commandjson"
+	"writ/internal/base/util/zones"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/bulk"
 )
@@ -88,8 +89,7 @@ func (c *submitCommand) csvLayout(ctx context.Context, cl *client.Client, types 
 	}
 	var err error
 	if c.TimeZone != "" {
-		// The zone "Local" would give other commands if the file were sent again from another machine.
-		if layout.Zone, err = time.LoadLocation(c.TimeZone); err != nil || c.TimeZone == "Local" {
+		if layout.Zone, err = zones.Load(c.TimeZone); err != nil {
 			return nil, usage("--time-zone %q is not known: give a name such as UTC or Europe/Berlin", c.TimeZone)
 		}
 	}

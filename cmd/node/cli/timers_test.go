@@ -27,7 +27,7 @@ func planKind(declined *atomic.Bool, renewals *atomic.Int64) entity.Definer {
 		newer.ProtoReflect().SetUnknown(protowire.AppendVarint(protowire.AppendTag(nil, 99, protowire.VarintType), 1))
 		c.SetTimer("newer", entity.Timer{At: c.Time().Add(-2 * time.Minute), Command: newer})
 		c.SetTimer("once", entity.Timer{Command: &testingv1.Renew{}})
-		c.SetTimer("monthly", entity.Timer{At: time.Date(2100, 1, 31, 0, 0, 0, 0, time.UTC), Months: 1, Command: &testingv1.Renew{}})
+		c.SetTimer("monthly", entity.Timer{At: time.Date(2100, 1, 31, 0, 0, 0, 0, time.UTC), CatchUp: entity.CatchUpOnce, Months: 1, Command: &testingv1.Renew{}})
 		return s, nil
 	})
 	entity.Handle(k, func(c *entity.Context, s *testingv1.Sum, _ *testingv1.Renew) (*testingv1.Sum, error) {

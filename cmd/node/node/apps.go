@@ -25,7 +25,6 @@ func (c Config) newRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
 func (n *Node) openApps() {
 	n.apps = apps.NewSet(apps.Builder{Compiled: n.cfg.Kinds, NewRegistry: n.cfg.newRegistry}, n.local.Registry, apps.Runner{Pool: n.workers})
 	entityext.Of(n.local.Registry).CatchUp = n.admin.CatchUpApps
-	entityext.Of(n.local.Registry).Strict = n.workers.Strict
 }
 
 // forgetRemovedApps removes the metrics of the apps that are gone, and of those of the given kinds that are. It returns

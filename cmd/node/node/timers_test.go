@@ -60,7 +60,7 @@ func testTimersAreListed(t *testing.T) {
 			return nil, errors.New("as told")
 		}
 		c.SetTimer("bomb", entity.Timer{Command: &wrapperspb.StringValue{Value: "fire"}})
-		c.SetTimer("later", entity.Timer{After: time.Hour, Every: time.Minute, Event: &wrapperspb.StringValue{Value: "x"}, To: entity.To("alarm", "0")})
+		c.SetTimer("later", entity.Timer{After: time.Hour, CatchUp: entity.CatchUpOnce, Every: time.Minute, Event: &wrapperspb.StringValue{Value: "x"}, To: entity.To("alarm", "0")})
 		return s, nil
 	})
 	c := newSecuredCluster(t, 3, func(cfg *node.Config) { cfg.Kinds = append(k.kinds(), failing) })

@@ -23,7 +23,6 @@ var billing = kinds.Options{Dunning: []time.Duration{day, 3 * day}}.Kinds
 // begin serves the processor, and defines a plan of 10 EUR per month and 2 cents per unit.
 func begin(t *testing.T, w *entitytest.World) (*client.Client, *entitytest.Receiver) {
 	t.Helper()
-	w.Strict()
 	processor := entitytest.Serve(w, kinds.Charges, func(charge *v1.Charge) (*v1.Receipt, int) {
 		if charge.GetCard() == "empty" {
 			return &v1.Receipt{}, http.StatusPaymentRequired

@@ -31,18 +31,19 @@ type object = map[string]any
 // outcome is the JSON body of every response about a command. With Title and Status set, it is a problem
 // document as in RFC 9457.
 type outcome struct {
-	Title      string            `json:"title,omitempty"`
-	Status     int               `json:"status,omitempty"`
-	State      string            `json:"state,omitempty"`
-	Executed   string            `json:"executed"` // yes, no or unknown
-	Replayed   bool              `json:"replayed"`
-	Rejected   bool              `json:"rejected,omitempty"`
-	Reason     string            `json:"reason,omitempty"`
-	Detail     string            `json:"detail,omitempty"`
-	Metadata   map[string]string `json:"metadata,omitempty"`
-	Reply      any               `json:"reply,omitempty"`
-	Version    uint64            `json:"version,omitempty"`
-	AcceptedAt time.Time         `json:"accepted_at,omitzero"`
+	Title       string            `json:"title,omitempty"`
+	Status      int               `json:"status,omitempty"`
+	State       string            `json:"state,omitempty"`
+	Executed    string            `json:"executed"` // yes, no or unknown
+	Replayed    bool              `json:"replayed"`
+	NotCompared bool              `json:"not_compared,omitempty"`
+	Rejected    bool              `json:"rejected,omitempty"`
+	Reason      string            `json:"reason,omitempty"`
+	Detail      string            `json:"detail,omitempty"`
+	Metadata    map[string]string `json:"metadata,omitempty"`
+	Reply       any               `json:"reply,omitempty"`
+	Version     uint64            `json:"version,omitempty"`
+	AcceptedAt  time.Time         `json:"accepted_at,omitzero"`
 }
 
 // reading is the JSON body of the response to a read. It has a State, or the Reply to a query.
@@ -55,7 +56,7 @@ type reading struct {
 }
 
 func (a *API) outcomeOf(kind string, as encoding, res *writv1.SubmitResponse) outcome {
-	o := outcome{Executed: "yes", Replayed: res.GetReplayed(), Reply: a.encoded(kind, as, res.GetReply()), Version: res.GetVersion()}
+	o := outcome{Executed: "yes", Replayed: res.GetReplayed(), NotCompared: res.GetNotCompared(), Reply: a.encoded(kind, as, res.GetReply()), Version: res.GetVersion()}
 	if at := res.GetAcceptedAt(); at != nil {
 		o.AcceptedAt = at.AsTime()
 	}
@@ -91,8 +92,11 @@ func (a *API) messageJSON(kind string, packed *anypb.Any) any {
 // rejectionStatus returns the HTTP status for a handler's rejection. The default is 402, which payment APIs
 // use for a valid request that failed. It never returns 409 or 422, because those report problems with the
 // idempotency key, and clients retry after 409.
-func rejectionStatus(code entity.Code) int {
-	switch code {
+func rejectionStatus(r *entity.Rejection) int {
+	if entity.Unfinished(r.Reason) { // not a rejection: the command may have taken effect
+		return http.StatusGone
+	}
+	switch r.Code {
 	case entity.NotFound:
 		return http.StatusNotFound
 	case entity.PermissionDenied:

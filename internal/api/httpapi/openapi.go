@@ -159,7 +159,7 @@ func parameter(name string) object {
 
 func outcomeSchema(p object) object {
 	p["executed"], p["replayed"], p["rejected"] = choice("yes", "no", "unknown"), typed("boolean"), typed("boolean")
-	p["reason"], p["detail"] = typed("string"), typed("string")
+	p["reason"], p["detail"], p["not_compared"] = typed("string"), typed("string"), typed("boolean")
 	p["metadata"] = object{"type": "object", "additionalProperties": typed("string")}
 	p["version"], p["accepted_at"] = formatted("integer", "int64"), formatted("string", "date-time")
 	return object{"type": "object", "required": []string{"executed", "replayed"}, "properties": p}
@@ -193,7 +193,7 @@ func (s schemas) message(m protoreflect.MessageDescriptor) object {
 				value = object{"type": "array", "items": value}
 			}
 			properties[f.TextName()] = value
-			if fieldtype.Of(f).GetRequired() && !fieldtype.IsVariant(f) {
+			if fieldtype.Of(f).GetRequired() && !fieldtype.IsVariant(f) || fieldtype.MustBeGiven(f) {
 				required = append(required, f.TextName())
 				s.byName[name]["required"] = required
 			}

@@ -13,7 +13,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -199,15 +198,13 @@ func (a *API) message(r *http.Request, c *call) (*anypb.Any, error) {
 	if err == nil {
 		return packed, nil
 	}
-	c.refusal = entity.Errorf(entity.Invalid, "%s: %.1000s", c.message, err)
+	refusal := entity.Errorf(entity.Invalid, "%s: %.1000s", c.message, err)
+	if omitted, ok := errors.AsType[*commandjson.OmittedError](err); ok {
+		refusal = refusal.With("field", omitted.Fields[0].Path)
+	}
+	c.refusal = refusal
 	if c.key == "" || c.handler.AtLeastOnce {
 		return nil, c.refusal
 	}
-	packed = stored.TypesOf(a.cfg.Registry, kind).Retry(c.message, fields)
-	if m := c.handler.Type.New().Interface(); proto.Unmarshal(packed.GetValue(), m) == nil {
-		if _, refused := entity.UnknownField(m); !refused { // such as a removed field with its zero value
-			packed = stored.Unreadable(c.message)
-		}
-	}
-	return packed, nil
+	return stored.TypesOf(a.cfg.Registry, kind).Retry(c.message, fields), nil
 }

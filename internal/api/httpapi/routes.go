@@ -82,6 +82,10 @@ func (a *API) client(w http.ResponseWriter, r *http.Request, path string) error 
 	if err != nil {
 		return err
 	}
+	if path == "" && r.Method == http.MethodGet {
+		write(w, http.StatusOK, object{"tenant": id.Tenant})
+		return nil
+	}
 	if path == "openapi.json" && r.Method == http.MethodGet {
 		write(w, http.StatusOK, a.describe())
 		return nil
@@ -249,7 +253,7 @@ func (a *API) submit(w http.ResponseWriter, r *http.Request, c *call) error {
 		w.Header().Set(replayedHeader, "true")
 	}
 	if rejection := grpcerr.RejectionOf(res); rejection != nil {
-		writeProblem(w, rejectionStatus(rejection.Code), a.outcomeOf(c.entity.GetKind(), c.encoding, res))
+		writeProblem(w, rejectionStatus(rejection), a.outcomeOf(c.entity.GetKind(), c.encoding, res))
 		return nil
 	}
 	write(w, http.StatusOK, a.outcomeOf(c.entity.GetKind(), c.encoding, res))

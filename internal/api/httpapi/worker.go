@@ -47,7 +47,6 @@ func (a *API) admitWorker(w http.ResponseWriter, r *http.Request, p Port) (peer 
 	query := r.URL.Query()
 	peer = remote.Peer{App: query.Get("app"), Manifest: query.Get("manifest"), Name: query.Get("name"), Functions: query.Has("functions"), Typed: query.Has("types")}
 	peer.LibraryVersion = libraryVersion(query.Get("library_version"))
-	peer.Strict = query.Has("strict")
 	peer.Takeovers = query.Has("takeovers")
 	peer.Reports = query.Has("reports")
 	peer.Leaving = query.Has("leaving")

@@ -62,7 +62,7 @@ func checkSpelling(v *Value, name string, message protoreflect.MessageDescriptor
 }
 
 // Command converts the JSON object v to a command. The command's type is typeName, or the value of "@type" if
-// typeName is empty.
+// typeName is empty. If it only lacks fields that JSON must give, Command returns it together with an [*OmittedError].
 func Command(m Types, typeName string, v *Value) (*anypb.Any, error) {
 	url := v.Get("@type")
 	_, ignoreUnknown := m.(lenient)
@@ -97,6 +97,9 @@ func Command(m Types, typeName string, v *Value) (*anypb.Any, error) {
 	}
 	if err != nil {
 		return nil, fmt.Errorf("its fields do not fit %s", mt.Descriptor().FullName())
+	}
+	if omitted := Omitted(v, mt.Descriptor()); len(omitted) > 0 {
+		return packed, &OmittedError{omitted}
 	}
 	return packed, nil
 }

@@ -1,6 +1,8 @@
 package commandjson
 
 import (
+	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -17,30 +19,36 @@ type Discard struct {
 	UnknownEnums bool
 }
 
-// Reply decodes the body of a receiver that has accepted a call. It ignores unknown fields, unless they look like
-// misspellings.
-//
-// The error err means that no handler could read the reply. The error doubt means that it lacks a required value, or
-// has an undeclared member of a string enum. Only a strict app refuses such a reply.
-func (d Discard) Reply(body []byte, reply proto.Message) (doubt, err error) {
+// Reply decodes the body of a receiver that has accepted a call, and returns an error if it does not fit. It ignores
+// unknown fields, unless they look like misspellings. An empty body counts as an empty object.
+func (d Discard) Reply(body []byte, reply proto.Message) error {
+	if len(bytes.TrimSpace(body)) == 0 {
+		body = []byte("{}")
+	}
 	if err := Unmarshal(protojson.UnmarshalOptions{DiscardUnknown: true}, body, reply); err != nil {
-		return nil, err
+		return err
 	}
 	v, err := ParseAny(body)
-	if err == nil {
-		err = d.message(v, reply.ProtoReflect().Descriptor())
-	}
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return d.checkValues(reply)
+	of := reply.ProtoReflect().Descriptor()
+	enums := slices.DeleteFunc(Omitted(v, of), func(v fieldtype.Violation) bool { return !fieldtype.IsEnum(v.Field) })
+	return cmp.Or(d.message(v, of), d.Check(reply), fieldtype.Error(enums))
+}
+
+// Check returns an error if a decoded reply lacks a required value, or has one that its field does not allow.
+func (d Discard) Check(reply proto.Message) error {
+	return fieldtype.Error(slices.DeleteFunc(fieldtype.CheckInput(reply), func(v fieldtype.Violation) bool {
+		return d.UnknownEnums && !v.Missing() && fieldtype.IsEnum(v.Field)
+	}))
 }
 
 // SuppliedReply is like Reply for the reply that an operator supplies. It refuses unknown fields, because here they
 // are probably typing errors, and the entity gets only one answer.
-func (d Discard) SuppliedReply(text []byte, reply proto.Message) (doubt, err error) {
+func (d Discard) SuppliedReply(text []byte, reply proto.Message) error {
 	if err := Unmarshal(protojson.UnmarshalOptions{}, text, reply); err != nil {
-		return nil, err
+		return err
 	}
 	return d.Reply(text, reply)
 }
@@ -48,21 +56,10 @@ func (d Discard) SuppliedReply(text []byte, reply proto.Message) (doubt, err err
 // DeclinedReply decodes the body of a receiver that has declined a call. That is often of another type, so it leaves
 // the reply empty if a handler could not read it.
 func DeclinedReply(body []byte, reply proto.Message) {
-	err := Unmarshal(protojson.UnmarshalOptions{DiscardUnknown: true}, body, reply)
-	if err == nil {
-		_, err = Discard{}.checkValues(reply)
-	}
-	if err != nil {
+	unreadable := func(v fieldtype.Violation) bool { return !fieldtype.IsEnum(v.Field) }
+	if Unmarshal(protojson.UnmarshalOptions{DiscardUnknown: true}, body, reply) != nil || slices.ContainsFunc(fieldtype.CheckStored(reply), unreadable) {
 		proto.Reset(reply)
 	}
-}
-
-func (d Discard) checkValues(reply proto.Message) (doubt, err error) {
-	isEnum := func(v fieldtype.Violation) bool { return fieldtype.Of(v.Field).IsEnum() }
-	doubtful := slices.DeleteFunc(fieldtype.CheckInput(reply), func(v fieldtype.Violation) bool {
-		return !v.Missing() && (!isEnum(v) || d.UnknownEnums)
-	})
-	return fieldtype.Error(doubtful), fieldtype.Error(slices.DeleteFunc(fieldtype.CheckStored(reply), isEnum))
 }
 
 // message returns an error if protojson's DiscardUnknown has dropped data that was meant for the message: an

@@ -29,6 +29,8 @@ type Kind struct {
 	Messages Messages
 	// EmitsTo names the other apps' kinds and the sinks to which that manifest may send messages.
 	EmitsTo []string
+	// FullRequests is set if that manifest's requests to sinks include their zeros.
+	FullRequests bool
 	// Portable converts the kind to and from its entry in an app's manifest. It holds a [Portable], but is
 	// declared as "any" because the type argument is in package entity, which this package cannot import.
 	Portable any
@@ -133,9 +135,6 @@ type renamedDescriptor struct {
 }
 
 func (d renamedDescriptor) FullName() protoreflect.FullName { return d.name }
-
-// DoubtfulReply is the warning about a reply that lacks a required value, or has an undeclared member of a string enum.
-const DoubtfulReply = "a sink's reply does not fit its declared type, which parks the answer only in a strict app"
 
 // WhyExpired returns the text that a handler gets for a request whose deadline has passed. lastError may be empty.
 func WhyExpired(lastError string) string {

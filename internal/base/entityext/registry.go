@@ -17,9 +17,6 @@ type Registry[D any] struct {
 	// CatchUp waits until the registry has every deploy that was finished before the call. It is nil if kinds
 	// cannot be deployed. Set it before the registry is used.
 	CatchUp func() error
-	// Strict reports whether a version of an app is strict. Only its workers know that, so known is false if none has
-	// connected yet. It is nil if kinds cannot be deployed. Set it before the registry is used.
-	Strict func(app, manifest string) (strict, known bool)
 	// History is nil if the registry does not belong to a node. Set it before the registry is used.
 	History History
 }
@@ -34,14 +31,6 @@ type History interface {
 	Message(kind string, name protoreflect.FullName) protoreflect.MessageDescriptor
 	// KeyNames maps every command that a kind has had to the name under which its keys are stored, or to "".
 	KeyNames(kind string) map[string]string
-}
-
-// IsStrict calls [Registry.Strict] for the app of a kind. A compiled kind is never strict.
-func (r *Registry[D]) IsStrict(kind *Kind) (strict, known bool) {
-	if kind.App == "" || r.Strict == nil {
-		return false, true
-	}
-	return r.Strict(kind.App, kind.Hash)
 }
 
 // DropRemoved is like [Registry.DropRemovedFrom] for a message that the kind itself has written.

@@ -26,6 +26,11 @@ func (v Violation) String() string { return v.Path + ": " + v.Problem }
 // Missing reports whether the violation is the lack of a required value.
 func (v Violation) Missing() bool { return v.Problem == errRequired.Error() }
 
+// Lack returns the violation of a field that has no value.
+func Lack(f protoreflect.FieldDescriptor, path string) Violation {
+	return Violation{f, path, errRequired.Error()}
+}
+
 // CheckInput returns the bad values and the missing required fields of a message from outside, at most one for each
 // declared field.
 func CheckInput(m proto.Message) []Violation {

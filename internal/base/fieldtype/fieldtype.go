@@ -121,6 +121,8 @@ func (t Type) validate(f protoreflect.FieldDescriptor) error {
 		return fmt.Errorf("its default %w", err)
 	case read != t.GetDefault():
 		return fmt.Errorf("write its default as %q", read)
+	case t.GetGiven() && (f.Cardinality() == protoreflect.Repeated || IsVariant(f)):
+		return errors.New("a list, a map or a field of a oneof cannot have to be given")
 	case t.GetDefaultIfUnset() && (!f.HasPresence() || IsVariant(f)):
 		return errors.New("default_if_unset needs an optional field or a message, outside a oneof")
 	case t.GetDefaultIfUnset() && holdsByDefault(f.Message(), f.ContainingMessage(), map[protoreflect.FullName]bool{}):
@@ -186,6 +188,7 @@ type analyzed struct {
 	fields  []field
 	// hasJSON and hasAny say what the message can contain.
 	hasJSON, hasAny bool
+	hash            uint32
 }
 
 // cachedVersions limits the versions of one message in the cache, because each deploy brings new descriptors.
@@ -205,7 +208,7 @@ func analyze(m protoreflect.MessageDescriptor) analyzed {
 			return v
 		}
 	}
-	a := analyzed{message: m, hasJSON: FirstJSON(m) != "", hasAny: hasAny(m, map[protoreflect.FullName]bool{})}
+	a := analyzed{message: m, hasJSON: FirstJSON(m) != "", hasAny: hasAny(m, map[protoreflect.FullName]bool{}), hash: hashOf(m)}
 	rewrites := func(f protoreflect.FieldDescriptor) bool {
 		return Of(f).IsText() && !Of(f).IsJSON() || Of(f).GetDefaultIfUnset()
 	}

@@ -2,9 +2,7 @@ package remote
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"log/slog"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -14,6 +12,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/base/commandjson"
 	"writ/internal/base/entityext"
+	"writ/internal/base/fieldtype"
 	"writ/internal/base/util/truncate"
 	"writ/internal/base/workerproto"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -61,7 +60,7 @@ func withJSONBody(raw *sinkv1.Answer, of protoreflect.MessageDescriptor) (_ *sin
 	}
 	raw = proto.CloneOf(raw)
 	raw.Headers = nil
-	raw.Body, err = commandjson.Marshal(protojson.MarshalOptions{UseProtoNames: true}, reply)
+	raw.Body, err = commandjson.Marshal(protojson.MarshalOptions{UseProtoNames: true}, fieldtype.WithZeros(reply, fieldtype.Zeros(reply, fieldtype.MustBeGiven)))
 	return raw, err
 }
 
@@ -108,45 +107,22 @@ func (h *call) answerStep(s step, raw *sinkv1.Answer) (step, error) {
 		return s, unreadable(err)
 	}
 	raw = converted
-	reply, doubt, err := sink.decodeReply(raw)
+	reply, err := sink.decodeReply(raw)
 	if err != nil {
 		return s, unreadable(err)
-	}
-	if doubt != nil {
-		switch strict, known := h.pool.Strict(h.kind.App, h.kind.Manifest); {
-		case !known:
-			return s, h.abort(h.unavailable(&task{}, ErrNoWorker))
-		case strict:
-			return s, unreadable(sink.misfit(doubt))
-		}
-		h.pool.cfg.Logger.Warn(entityext.DoubtfulReply, slog.String("kind", h.kind.Name), slog.String("sink", sink.Name), slog.String("call", raw.GetEventId()), slog.String("problem", doubt.Error()))
 	}
 	s.name, s.data = string(request), raw.GetEvent().GetValue()
 	s.answer = &sinkAnswer{raw, string(sink.Reply.Descriptor().FullName()), reply}
 	return s, nil
 }
 
-// decodeReply converts a receiver's body to protobuf. See [commandjson.Discard.Reply] for doubt.
-func (s *Sink) decodeReply(raw *sinkv1.Answer) (data []byte, doubt, err error) {
-	of, body := s.Reply.Descriptor(), raw.GetBody()
-	if raw.GetCut() && len(body)+len(raw.GetEvent().GetValue()) == 0 {
-		return nil, nil, errors.New("its request and its reply did not fit into a record")
+// decodeReply converts a receiver's body to protobuf.
+func (s *Sink) decodeReply(raw *sinkv1.Answer) ([]byte, error) {
+	reply := dynamicpb.NewMessage(s.Reply.Descriptor())
+	if err := entityext.DecodeReply(raw, s.Discard, reply); err != nil {
+		return nil, err
 	}
-	if len(body) == 0 || of.Fields().Len() == 0 {
-		return nil, nil, nil
-	}
-	reply := dynamicpb.NewMessage(of)
-	if !raw.GetTaken() {
-		commandjson.DeclinedReply(body, reply)
-	} else if doubt, err = s.Discard.Reply(body, reply); err != nil {
-		return nil, nil, s.misfit(cmp.Or(entityext.CheckUncut(raw), err))
-	}
-	data, err = proto.Marshal(reply)
-	return data, doubt, err
-}
-
-func (s *Sink) misfit(problem error) error {
-	return fmt.Errorf("the call took effect, but its body is not a %s (%w): deploy a reply type that fits, or one without fields, and replay the lane; or correct the reply with \"writ sinks settle --happened --reply\"", s.Reply.Descriptor().FullName(), problem)
+	return proto.Marshal(reply)
 }
 
 func (a *sinkAnswer) encode(f *workerproto.Frame) *workerproto.SinkAnswer {

@@ -51,8 +51,6 @@ type Peer struct {
 	Leaving bool
 	// Typed is set if the worker's library reports the types of fields.
 	Typed bool
-	// Strict is set if the app refuses a reply that lacks a required value, or has an undeclared member.
-	Strict bool
 	// MayKind reports whether the worker's token allows a kind.
 	MayKind func(kind string) bool
 	// Recheck authenticates the worker again, and returns a function that replaces MayKind. Recheck is called
@@ -133,7 +131,7 @@ type received struct {
 // buffered some of the connection's bytes.
 func (p *Pool) Serve(socket net.Conn, in io.Reader, peer Peer) {
 	c := &conn{
-		App: peer.App, Manifest: peer.Manifest, Name: peer.Name, typed: peer.Typed, strict: peer.Strict, Address: socket.RemoteAddr().String(), Since: time.Now(),
+		App: peer.App, Manifest: peer.Manifest, Name: peer.Name, typed: peer.Typed, Address: socket.RemoteAddr().String(), Since: time.Now(),
 		pool: p, socket: socket, wake: make(chan struct{}, 1), mayKind: peer.MayKind, functions: peer.Functions, takeovers: peer.Takeovers,
 		clients: line{window: firstWindow}, background: line{window: firstWindow}, transit: frameTrip,
 		due: time.Now().Add(workerproto.PingInterval + workerproto.AnswerTimeout),

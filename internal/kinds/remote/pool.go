@@ -97,7 +97,6 @@ type Worker struct {
 	LibraryVersion               string
 	Since                        time.Time
 	typed                        bool // see Peer.Typed
-	strict                       bool
 	// Leaving is set once the worker has asked to stop.
 	Leaving bool
 	// Waiting is the number of tasks (requests to run handlers) that the worker has not answered yet. Steps
@@ -141,18 +140,6 @@ func (p *Pool) Count(app, manifest string, kinds ...string) (n int) {
 		}
 	}
 	return n
-}
-
-// Strict reports whether a worker that runs a version of an app is strict. known is false if there is no such worker.
-func (p *Pool) Strict(app, manifest string) (strict, known bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, c := range p.conns {
-		if c.serves(app, manifest) {
-			strict, known = strict || c.strict, true
-		}
-	}
-	return strict, known || p.cfg.Direct != nil
 }
 
 // IsCurrent reports whether a worker runs the current version of its app.

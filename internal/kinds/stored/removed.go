@@ -4,6 +4,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/runtime/protoiface"
 
+	"writ/internal/base/fieldtype"
 	"writ/internal/kinds/schema"
 )
 
@@ -24,28 +25,8 @@ func isRemovedField(f protoreflect.FieldDescriptor) bool {
 }
 
 func (m withoutUnsetRemoved) Range(visit func(protoreflect.FieldDescriptor, protoreflect.Value) bool) {
-	m.Message.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool { return visit(f, view(v)) })
-}
-
-// view applies withoutUnsetRemoved to the messages in a value.
-func view(v protoreflect.Value) protoreflect.Value {
-	switch inner := v.Interface().(type) {
-	case protoreflect.Message:
-		return protoreflect.ValueOfMessage(withoutUnsetRemoved{inner})
-	case protoreflect.List:
-		return protoreflect.ValueOfList(listView{inner})
-	case protoreflect.Map:
-		return protoreflect.ValueOfMap(mapView{inner})
-	}
-	return v
-}
-
-type listView struct{ protoreflect.List }
-
-func (l listView) Get(i int) protoreflect.Value { return view(l.List.Get(i)) }
-
-type mapView struct{ protoreflect.Map }
-
-func (m mapView) Range(visit func(protoreflect.MapKey, protoreflect.Value) bool) {
-	m.Map.Range(func(k protoreflect.MapKey, v protoreflect.Value) bool { return visit(k, view(v)) })
+	wrap := func(inner protoreflect.Message) protoreflect.Message { return withoutUnsetRemoved{inner} }
+	m.Message.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
+		return visit(f, fieldtype.Wrap(v, wrap))
+	})
 }

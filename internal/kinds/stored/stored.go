@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -80,16 +81,27 @@ func (t Types) FindMessageByURL(url string) (protoreflect.MessageType, error) {
 }
 
 // Retry encodes a command that its kind's current version refuses, because an earlier version may have
-// executed it. If no version has its fields, the result is [Unreadable].
+// executed it. The result can only be replayed. If no version has its fields, it is [Unreadable].
 func (t Types) Retry(name string, fields *commandjson.Value) *anypb.Any {
 	command, err := commandjson.Command(t, name, fields)
-	if err != nil {
-		if name == "" {
-			name = fields.Get("@type").Text
-		}
-		return Unreadable(name)
+	if _, omits := errors.AsType[*commandjson.OmittedError](err); (err == nil || omits) && command != nil && !t.executable(command) {
+		return command
 	}
-	return command
+	if name == "" {
+		name = fields.Get("@type").Text
+	}
+	return Unreadable(name)
+}
+
+// executable reports whether a command's encoding has lost what the current version refuses in its JSON, such as an
+// omitted field, or a removed one with its zero value.
+func (t Types) executable(command *anypb.Any) bool {
+	m, err := anypb.UnmarshalNew(command, proto.UnmarshalOptions{Resolver: t.Types})
+	if err != nil {
+		return false
+	}
+	_, refused := entity.UnknownField(m)
+	return !refused
 }
 
 // Unreadable returns a command that no node can decode. Sending it only looks up its idempotency key.

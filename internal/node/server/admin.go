@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/base/entityext"
 	"writ/internal/base/format"
 	"writ/internal/base/grpcerr"
 	"writ/internal/base/platform/disk"
 	"writ/internal/base/platform/system"
 	"writ/internal/base/shardmap"
+	"writ/internal/base/util/zones"
 	"writ/internal/kinds/schema"
 	"writ/internal/node/localnode"
 	"writ/persistence"
@@ -46,6 +48,12 @@ func (a *admin) Status(ctx context.Context, req *nodev1.StatusRequest) (*nodev1.
 	readiness := n.Readiness()
 	res := &nodev1.StatusResponse{Node: n.ID, ClusterId: n.ClusterID(), Version: n.Version, Ready: readiness.Ready, FormatMax: format.Max, Kinds: n.Registry.Kinds()}
 	res.Process, res.ProcessorNanos = process, int64(system.ProcessorTime())
+	res.TimeZones = zones.Version()
+	if n.ActiveFormat() < format.FullRequests {
+		for _, change := range schema.FullRequests(n.Registry, schema.Compiled, func(string, entityext.SinkRequest) bool { return false }) {
+			res.ChangedRequests = append(res.ChangedRequests, change.String())
+		}
+	}
 	if req.GetSchemas() {
 		res.Schemas = schema.DescribeAll(n.Registry)
 	}

@@ -55,6 +55,11 @@ func (c *definitionCheck) compareAll(of nodev1.Definition_Class, class definitio
 			c.add(false, name, definitions.Describe(c.State, class, of, name).GetProblems()[0])
 		}
 	}
+	for _, name := range missing {
+		for _, misfit := range c.misfits(declared[name]) {
+			c.add(true, name, misfit)
+		}
+	}
 	if err := definitions.CheckCount(c.State, of, len(missing)); err != nil {
 		c.changes = append(c.changes, schema.Change{Subject: "cluster", Text: fmt.Sprintf("not all declared %ss can be defined: %v", definitions.Noun(of), err)})
 	}
@@ -67,6 +72,14 @@ func (c *definitionCheck) compareAll(of nodev1.Definition_Class, class definitio
 	}
 }
 
+// misfits describes a source's routes that lack what the next version of their commands needs.
+func (c *definitionCheck) misfits(definition string) []string {
+	if c.of != nodev1.Definition_SOURCE {
+		return nil
+	}
+	return source.Misfits(c.next, definition)
+}
+
 func effective(info *nodev1.DefinitionInfo) string {
 	return cmp.Or(info.GetEffectiveJson(), info.GetDefinition().GetJson())
 }
@@ -74,8 +87,8 @@ func effective(info *nodev1.DefinitionInfo) string {
 func (c *definitionCheck) compare(was, is *nodev1.DefinitionInfo) {
 	name, compiled := was.GetName(), c.program == schema.Compiled
 	for _, warning := range is.GetWarnings() {
-		if compiled || !slices.Contains(was.GetWarnings(), warning) {
-			c.add(false, name, warning)
+		if isNew := !slices.Contains(was.GetWarnings(), warning); compiled || isNew {
+			c.add(isNew && slices.Contains(c.misfits(effective(is)), warning), name, warning)
 		}
 	}
 	// If the cluster reports no type for a definition, it is already invalid there.

@@ -84,7 +84,7 @@ func (s *surroundings) guard(t *testing.T, scheduled ...string) *tenantguard.Gua
 		return b, nil
 	})
 	for _, tenant := range scheduled {
-		entity.Singleton(kind, "main", "close", entity.Timer{Every: time.Hour, Command: &accountv1.Deposit{}}, tenant)
+		entity.Singleton(kind, "main", "close", entity.Timer{CatchUp: entity.CatchUpOnce, Every: time.Hour, Command: &accountv1.Deposit{}}, tenant)
 	}
 	registry, err := entity.NewRegistry(kind)
 	credentials, badTokens := auth.ParseCredentials([]byte(`{"a": "acme", "r": {"tenant": "default", "may": ["read"]}}`))

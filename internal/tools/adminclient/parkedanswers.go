@@ -44,12 +44,12 @@ func (a ParkedAnswer) CallLane() Lane {
 	return Lane{Info: &nodev1.LaneInfo{Source: a.Lane.Info.GetDestination(), Destination: a.Lane.Info.GetSource()}}
 }
 
-// Correct delivers the answer with another reply, and returns a warning about that. It needs format 8.
-func (a ParkedAnswer) Correct(ctx context.Context, admin nodev1.AdminServiceClient, reply []byte, dryRun bool) (warning string, _ error) {
-	res, err := admin.ChangeLane(ctx, &nodev1.ChangeLaneRequest{
+// Correct delivers the answer with another reply. It needs format 8.
+func (a ParkedAnswer) Correct(ctx context.Context, admin nodev1.AdminServiceClient, reply []byte, dryRun bool) error {
+	_, err := admin.ChangeLane(ctx, &nodev1.ChangeLaneRequest{
 		Lane: a.Lane.name(), Verb: nodev1.ChangeLaneRequest_REPLAY, Sequence: a.GetLaneSequence(), Reply: reply, DryRun: dryRun,
 	})
-	return res.GetWarning(), err
+	return err
 }
 
 func (l Lane) name() *nodev1.LaneName {

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/internal/base/commandjson"
+	"writ/internal/base/fieldtype"
 	"writ/internal/tools/exitcode"
 )
 
@@ -332,7 +333,7 @@ func (r *csvReader) object(cells []string) ([]byte, error) {
 		command.member(r.Constants.Names[i]).value = r.Constants.Members[i].Raw
 	}
 	for _, f := range r.fields {
-		if cells[f.column] == "" {
+		if cells[f.column] == "" && !f.takesEmptyText() {
 			continue
 		}
 		at := command
@@ -351,6 +352,13 @@ func (r *csvReader) object(cells []string) ([]byte, error) {
 		IssuedAt time.Time `json:"issued_at,omitzero"`
 		Command  *jsonTree `json:"command"`
 	}{r.Kind, id, key, r.IssuedAt, command})
+}
+
+// takesEmptyText reports whether an empty cell stands for an empty text, because its field cannot be left out.
+func (f csvField) takesEmptyText() bool {
+	last := f.path[len(f.path)-1]
+	mayBeOmitted := func(field protoreflect.FieldDescriptor) bool { return !fieldtype.MustBeGiven(field) }
+	return last.Kind() == protoreflect.StringKind && !fieldtype.Of(last).IsText() && !slices.ContainsFunc(f.path, mayBeOmitted)
 }
 
 // name returns a row's id or key.

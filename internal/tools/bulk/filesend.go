@@ -323,7 +323,7 @@ func (s *sender) send(ctx, calls context.Context, w *sending) {
 	if r, ok := errors.AsType[*client.RejectedError](err); ok {
 		w.accepted, w.version, w.attempts = r.AcceptedAt, r.Version, r.Attempts
 	} else if err == nil {
-		w.result.Replayed = out.Replayed
+		w.result.Replayed, w.result.NotCompared = out.Replayed, out.NotCompared
 		w.accepted, w.version, w.attempts = out.AcceptedAt, out.Version, out.Attempts
 	} else if details := w.result.Details; details[grpcerr.ExpectedTenantDetail] != "" {
 		s.stop(errTenantChanged(details[grpcerr.ExpectedTenantDetail], details[grpcerr.TenantDetail]))

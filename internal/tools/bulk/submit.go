@@ -10,6 +10,7 @@ import (
 
 	"writ/actors/client"
 	"writ/internal/base/commandjson"
+	"writ/internal/kinds/stored"
 )
 
 // Submit sends one command. The outcome's Replayed field is set only if the command had been executed before
@@ -37,14 +38,24 @@ func issuedOr(issued, now time.Time) time.Time {
 	return issued
 }
 
-// KeyUsed reports whether a command that no current schema accepts may have been executed before. Sending it
+// KeyUsed reports whether a command that no current schema accepts may have been executed under an earlier one. Sending it
 // then gives the first outcome.
 func KeyUsed(ctx context.Context, cl *client.Client, kind, id, key string, command *anypb.Any, issued time.Time) (bool, error) {
-	res, err := cl.Outcome(ctx, kind, id, key, string(command.MessageName()), client.KeyOptions{IssuedAt: issuedOr(issued, time.Now())})
-	if e, ok := errors.AsType[*client.Error](err); ok && slices.Contains([]string{client.ReasonInvalid, client.ReasonDenied, client.ReasonTooLarge}, e.Reason) {
-		return false, nil
+	refused := func(err error) bool {
+		e, ok := errors.AsType[*client.Error](err)
+		return ok && slices.Contains([]string{client.ReasonInvalid, client.ReasonDenied, client.ReasonTooLarge}, e.Reason)
 	}
-	return err == nil && res.State != client.NeverSeen, err
+	name, issued := string(command.MessageName()), issuedOr(issued, time.Now())
+	switch res, err := cl.Outcome(ctx, kind, id, key, name, client.KeyOptions{IssuedAt: issued}); {
+	case refused(err):
+		return false, nil
+	case err != nil || res.State == client.NeverSeen:
+		return false, err
+	}
+	// Only the entity knows whether the schema has changed since. An unreadable payload asks that, and cannot be executed.
+	_, err := cl.Submit(ctx, kind, id, key, stored.Unreadable(name), client.SubmitOptions{IssuedAt: issued, NoWait: true})
+	e, failed := errors.AsType[*client.Error](err)
+	return !failed || e.Reason != client.ReasonInvalid, nil
 }
 
 // Warnings returns warnings about parts of a single command that are valid but probably unintended, such as

@@ -15,7 +15,9 @@ import (
 type Summary struct {
 	Executed int64 `json:"executed"`
 	Replayed int64 `json:"replayed"`
-	Rejected int64 `json:"rejected"`
+	// NotCompared counts the replays whose payloads could not be compared with the first ones. Replayed includes them.
+	NotCompared int64 `json:"not_compared,omitempty"`
+	Rejected    int64 `json:"rejected"`
 	// Failed counts all commands without an outcome: Refused (invalid), Expired (key no longer
 	// remembered), Unknown (may have been executed), Held (not sent), and those that timed out.
 	Failed  int64 `json:"failed"`
@@ -55,6 +57,9 @@ func (s *Summary) add(w *sending, keepGoing bool) {
 	switch v := w.result; {
 	case v.Executed == "yes" && v.Replayed:
 		s.Replayed++
+		if v.NotCompared {
+			s.NotCompared++
+		}
 		return
 	case v.Executed == "yes":
 		s.Executed++

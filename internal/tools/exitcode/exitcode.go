@@ -65,10 +65,12 @@ type Result struct {
 	// Executed is "yes", "no" or "unknown". After "unknown", only a retry with the same key is safe.
 	Executed string `json:"executed"`
 	// Replayed is set if the result is the stored outcome of an earlier call with the same key.
-	Replayed bool              `json:"replayed"`
-	Reason   string            `json:"reason,omitempty"`
-	Message  string            `json:"message,omitempty"`
-	Details  map[string]string `json:"details,omitempty"`
+	Replayed bool `json:"replayed"`
+	// NotCompared is set if a replay's payload could not be compared with that of the earlier call.
+	NotCompared bool              `json:"not_compared,omitempty"`
+	Reason      string            `json:"reason,omitempty"`
+	Message     string            `json:"message,omitempty"`
+	Details     map[string]string `json:"details,omitempty"`
 	// Status is the matching exit status.
 	Status int `json:"-"`
 	// Unfinished is set if the command's deferred reply ended without a result. Retrying the command with the

@@ -411,6 +411,8 @@ func (k *Key) decode(b []byte) error {
 			k.AcceptedAt = int64(s.Uint())
 		case 6:
 			k.ExpiresAt = int64(s.Uint())
+		case 7:
+			s.Uint() // the hash of the command's schema
 		default:
 			s.Unknown()
 		}

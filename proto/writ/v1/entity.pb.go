@@ -347,7 +347,10 @@ type SubmitResponse struct {
 	// Only on a shared stream, in place of an outcome.
 	Notice *StreamNotice `protobuf:"bytes,7,opt,name=notice,proto3" json:"notice,omitempty"`
 	// The tenant in which the command has this outcome. Nodes before version 0.13.0 leave it empty.
-	Tenant        string `protobuf:"bytes,8,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant string `protobuf:"bytes,8,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// Set with replayed if the payload could not be compared with the first one: no version of the command reads it, and
+	// the command's schema may have changed since its key was accepted.
+	NotCompared   bool `protobuf:"varint,9,opt,name=not_compared,json=notCompared,proto3" json:"not_compared,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -436,6 +439,13 @@ func (x *SubmitResponse) GetTenant() string {
 		return x.Tenant
 	}
 	return ""
+}
+
+func (x *SubmitResponse) GetNotCompared() bool {
+	if x != nil {
+		return x.NotCompared
+	}
+	return false
 }
 
 // ReadRequest asks for an entity's state, or for the answer to a query.
@@ -1098,7 +1108,7 @@ const file_writ_v1_entity_proto_rawDesc = "" +
 	" \x01(\tH\x01R\x06tenant\x88\x01\x01\x12\x18\n" +
 	"\aprivate\x18x \x01(\bR\aprivateB\r\n" +
 	"\v_if_versionB\t\n" +
-	"\a_tenant\"\xba\x02\n" +
+	"\a_tenant\"\xdd\x02\n" +
 	"\x0eSubmitResponse\x12*\n" +
 	"\x05reply\x18\x01 \x01(\v2\x14.google.protobuf.AnyR\x05reply\x12\x1a\n" +
 	"\breplayed\x18\x02 \x01(\bR\breplayed\x12;\n" +
@@ -1108,7 +1118,8 @@ const file_writ_v1_entity_proto_rawDesc = "" +
 	"\x03tag\x18\x05 \x01(\x04R\x03tag\x120\n" +
 	"\trejection\x18\x06 \x01(\v2\x12.google.rpc.StatusR\trejection\x12-\n" +
 	"\x06notice\x18\a \x01(\v2\x15.writ.v1.StreamNoticeR\x06notice\x12\x16\n" +
-	"\x06tenant\x18\b \x01(\tR\x06tenant\"\xbe\x01\n" +
+	"\x06tenant\x18\b \x01(\tR\x06tenant\x12!\n" +
+	"\fnot_compared\x18\t \x01(\bR\vnotCompared\"\xbe\x01\n" +
 	"\vReadRequest\x12*\n" +
 	"\x06entity\x18\x01 \x01(\v2\x12.writ.v1.EntityRefR\x06entity\x12*\n" +
 	"\x05query\x18\x02 \x01(\v2\x14.google.protobuf.AnyR\x05query\x126\n" +

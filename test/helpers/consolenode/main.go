@@ -31,7 +31,7 @@ func diary() entity.Definer {
 		s.AmountMinor += d.GetAmountMinor()
 		pages.Append(c, d)
 		if d.GetReference() != "" {
-			c.SetTimer(d.GetReference(), entity.Timer{After: 24 * time.Hour, Every: 24 * time.Hour, Command: d})
+			c.SetTimer(d.GetReference(), entity.Timer{After: 24 * time.Hour, CatchUp: entity.CatchUpOnce, Every: 24 * time.Hour, Command: d})
 		}
 		if d.GetAmountMinor() == 13 {
 			return nil, c.ReplyLater(time.Second)

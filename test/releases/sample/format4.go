@@ -14,7 +14,7 @@ func diary() entity.Definer {
 	entries().Keep(k)
 	entity.Handle(k, func(c *entity.Context, s, entry *text) (*text, error) {
 		entries().Append(c, entry)
-		c.SetTimer("monthly", entity.Timer{At: farAhead(), Months: 1, Command: entry})
+		c.SetTimer("monthly", entity.Timer{At: farAhead(), CatchUp: entity.CatchUpOnce, Months: 1, Command: entry})
 		s.Reference = entry.GetReference()
 		return s, nil
 	})

@@ -49,7 +49,7 @@ func describe(app string, kinds []entity.Definer, emitsTo []string, messages []p
 	if _, err := entity.NewRegistry(kinds...); err != nil {
 		return nil, err
 	}
-	m := &appv1.Manifest{App: app, EmitsTo: emitsTo}
+	m := &appv1.Manifest{App: app, EmitsTo: emitsTo, FullRequests: len(emitsTo) > 0}
 	var files []protoreflect.FileDescriptor
 	var errs []error
 	for _, k := range kinds {
@@ -57,7 +57,7 @@ func describe(app string, kinds []entity.Definer, emitsTo []string, messages []p
 		if err != nil {
 			errs = append(errs, fmt.Errorf("kind %q: %w", k.Definition().Name(), err))
 		}
-		m.Kinds = append(m.Kinds, kind)
+		m.Kinds, m.FullRequests = append(m.Kinds, kind), m.GetFullRequests() || len(kind.GetSinks()) > 0
 		for _, name := range usedMessages(kind) {
 			d, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
 			if err != nil {

@@ -237,7 +237,7 @@ func (a *App) Kinds(runner Runner) (kinds []entity.Definer) {
 	for _, kind := range a.Manifest.GetKinds() {
 		k := entity.NewKind[proto.Message](kind.GetName())
 		part := entityext.Of(k.Definition())
-		part.App, part.Hash = a.Name, a.Hash
+		part.App, part.Hash, part.FullRequests = a.Name, a.Hash, a.Manifest.GetFullRequests()
 		part.Messages, part.EmitsTo = a.Messages, a.Manifest.GetEmitsTo()
 		for _, s := range kind.GetSinks() {
 			if slices.Contains(a.Functions, Function{kind.GetName(), s.GetName(), s.GetRequest()}) {

@@ -45,6 +45,11 @@ func (a *App) descriptors() (all []protoreflect.MessageDescriptor) {
 // HasTypes reports whether any of the app's fields has an option of writ.schema.v1.
 func (a *App) HasTypes() bool { return len(fieldtype.Declared(a.descriptors()...)) > 0 }
 
+// HasGivenFields reports whether any of the app's fields has the option "given".
+func (a *App) HasGivenFields() bool {
+	return slices.ContainsFunc(fieldtype.Declared(a.descriptors()...), func(f protoreflect.FieldDescriptor) bool { return fieldtype.Of(f).GetGiven() })
+}
+
 // JSONField returns the name of one of the app's JSON fields, or "".
 func (a *App) JSONField() protoreflect.FullName { return fieldtype.FirstJSON(a.descriptors()...) }
 

@@ -25,6 +25,59 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Unknown says what happens to an answer whose command may or may not have taken effect.
+type Request_Unknown int32
+
+const (
+	// The handler of the other answers gets it.
+	Request_ANSWER Request_Unknown = 0
+	// Its lane is parked.
+	Request_PARK Request_Unknown = 1
+	// A handler of its own gets it.
+	Request_HANDLE Request_Unknown = 2
+)
+
+// Enum value maps for Request_Unknown.
+var (
+	Request_Unknown_name = map[int32]string{
+		0: "ANSWER",
+		1: "PARK",
+		2: "HANDLE",
+	}
+	Request_Unknown_value = map[string]int32{
+		"ANSWER": 0,
+		"PARK":   1,
+		"HANDLE": 2,
+	}
+)
+
+func (x Request_Unknown) Enum() *Request_Unknown {
+	p := new(Request_Unknown)
+	*p = x
+	return p
+}
+
+func (x Request_Unknown) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Request_Unknown) Descriptor() protoreflect.EnumDescriptor {
+	return file_writ_app_v1_manifest_proto_enumTypes[0].Descriptor()
+}
+
+func (Request_Unknown) Type() protoreflect.EnumType {
+	return &file_writ_app_v1_manifest_proto_enumTypes[0]
+}
+
+func (x Request_Unknown) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Request_Unknown.Descriptor instead.
+func (Request_Unknown) EnumDescriptor() ([]byte, []int) {
+	return file_writ_app_v1_manifest_proto_rawDescGZIP(), []int{3, 0}
+}
+
 type Step_Role int32
 
 const (
@@ -73,11 +126,11 @@ func (x Step_Role) String() string {
 }
 
 func (Step_Role) Descriptor() protoreflect.EnumDescriptor {
-	return file_writ_app_v1_manifest_proto_enumTypes[0].Descriptor()
+	return file_writ_app_v1_manifest_proto_enumTypes[1].Descriptor()
 }
 
 func (Step_Role) Type() protoreflect.EnumType {
-	return &file_writ_app_v1_manifest_proto_enumTypes[0]
+	return &file_writ_app_v1_manifest_proto_enumTypes[1]
 }
 
 func (x Step_Role) Number() protoreflect.EnumNumber {
@@ -126,11 +179,11 @@ func (x Schedule_CatchUp) String() string {
 }
 
 func (Schedule_CatchUp) Descriptor() protoreflect.EnumDescriptor {
-	return file_writ_app_v1_manifest_proto_enumTypes[1].Descriptor()
+	return file_writ_app_v1_manifest_proto_enumTypes[2].Descriptor()
 }
 
 func (Schedule_CatchUp) Type() protoreflect.EnumType {
-	return &file_writ_app_v1_manifest_proto_enumTypes[1]
+	return &file_writ_app_v1_manifest_proto_enumTypes[2]
 }
 
 func (x Schedule_CatchUp) Number() protoreflect.EnumNumber {
@@ -155,7 +208,9 @@ type Manifest struct {
 	Kinds       []*Kind `protobuf:"bytes,4,rep,name=kinds,proto3" json:"kinds,omitempty"`
 	// The kinds and sinks that get events from this app, besides its own kinds and the sinks that they declare.
 	// "*" stands for all.
-	EmitsTo       []string `protobuf:"bytes,5,rep,name=emits_to,json=emitsTo,proto3" json:"emits_to,omitempty"`
+	EmitsTo []string `protobuf:"bytes,5,rep,name=emits_to,json=emitsTo,proto3" json:"emits_to,omitempty"`
+	// Requests to sinks include zeros and empty texts, and their decimals have no exponents. It needs format 12.
+	FullRequests  bool `protobuf:"varint,6,opt,name=full_requests,json=fullRequests,proto3" json:"full_requests,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -223,6 +278,13 @@ func (x *Manifest) GetEmitsTo() []string {
 		return x.EmitsTo
 	}
 	return nil
+}
+
+func (x *Manifest) GetFullRequests() bool {
+	if x != nil {
+		return x.FullRequests
+	}
+	return false
 }
 
 // Kind is a kind whose handlers run in workers.
@@ -521,7 +583,9 @@ type Request struct {
 	Kind    string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	Command string `protobuf:"bytes,2,opt,name=command,proto3" json:"command,omitempty"`
 	// Empty means google.protobuf.Empty.
-	Reply         string `protobuf:"bytes,3,opt,name=reply,proto3" json:"reply,omitempty"`
+	Reply string `protobuf:"bytes,3,opt,name=reply,proto3" json:"reply,omitempty"`
+	// Any value but ANSWER needs format 12.
+	Unknown       Request_Unknown `protobuf:"varint,4,opt,name=unknown,proto3,enum=writ.app.v1.Request_Unknown" json:"unknown,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -575,6 +639,13 @@ func (x *Request) GetReply() string {
 		return x.Reply
 	}
 	return ""
+}
+
+func (x *Request) GetUnknown() Request_Unknown {
+	if x != nil {
+		return x.Unknown
+	}
+	return Request_ANSWER
 }
 
 // Saga declares the handlers that follow a command's own.
@@ -1175,13 +1246,14 @@ var File_writ_app_v1_manifest_proto protoreflect.FileDescriptor
 
 const file_writ_app_v1_manifest_proto_rawDesc = "" +
 	"\n" +
-	"\x1awrit/app/v1/manifest.proto\x12\vwrit.app.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf8\x01\n" +
+	"\x1awrit/app/v1/manifest.proto\x12\vwrit.app.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9d\x02\n" +
 	"\bManifest\x12\x10\n" +
 	"\x03app\x18\x01 \x01(\tR\x03app\x129\n" +
 	"\x06protos\x18\x02 \x03(\v2!.writ.app.v1.Manifest.ProtosEntryR\x06protos\x12 \n" +
 	"\vdescriptors\x18\x03 \x01(\fR\vdescriptors\x12'\n" +
 	"\x05kinds\x18\x04 \x03(\v2\x11.writ.app.v1.KindR\x05kinds\x12\x19\n" +
-	"\bemits_to\x18\x05 \x03(\tR\aemitsTo\x1a9\n" +
+	"\bemits_to\x18\x05 \x03(\tR\aemitsTo\x12#\n" +
+	"\rfull_requests\x18\x06 \x01(\bR\ffullRequests\x1a9\n" +
 	"\vProtosEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb6\x05\n" +
@@ -1218,11 +1290,18 @@ const file_writ_app_v1_manifest_proto_rawDesc = "" +
 	"onDeadline\x12!\n" +
 	"\frequested_by\x18\t \x03(\tR\vrequestedBy\x12%\n" +
 	"\x04saga\x18\n" +
-	" \x01(\v2\x11.writ.app.v1.SagaR\x04saga\"M\n" +
+	" \x01(\v2\x11.writ.app.v1.SagaR\x04saga\"\xb2\x01\n" +
 	"\aRequest\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x18\n" +
 	"\acommand\x18\x02 \x01(\tR\acommand\x12\x14\n" +
-	"\x05reply\x18\x03 \x01(\tR\x05reply\"f\n" +
+	"\x05reply\x18\x03 \x01(\tR\x05reply\x126\n" +
+	"\aunknown\x18\x04 \x01(\x0e2\x1c.writ.app.v1.Request.UnknownR\aunknown\"+\n" +
+	"\aUnknown\x12\n" +
+	"\n" +
+	"\x06ANSWER\x10\x00\x12\b\n" +
+	"\x04PARK\x10\x01\x12\n" +
+	"\n" +
+	"\x06HANDLE\x10\x02\"f\n" +
 	"\x04Saga\x125\n" +
 	"\bdeadline\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdeadline\x12'\n" +
 	"\x05steps\x18\x02 \x03(\v2\x11.writ.app.v1.StepR\x05steps\"\xce\x01\n" +
@@ -1294,56 +1373,58 @@ func file_writ_app_v1_manifest_proto_rawDescGZIP() []byte {
 	return file_writ_app_v1_manifest_proto_rawDescData
 }
 
-var file_writ_app_v1_manifest_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_writ_app_v1_manifest_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
 var file_writ_app_v1_manifest_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_writ_app_v1_manifest_proto_goTypes = []any{
-	(Step_Role)(0),                // 0: writ.app.v1.Step.Role
-	(Schedule_CatchUp)(0),         // 1: writ.app.v1.Schedule.CatchUp
-	(*Manifest)(nil),              // 2: writ.app.v1.Manifest
-	(*Kind)(nil),                  // 3: writ.app.v1.Kind
-	(*Command)(nil),               // 4: writ.app.v1.Command
-	(*Request)(nil),               // 5: writ.app.v1.Request
-	(*Saga)(nil),                  // 6: writ.app.v1.Saga
-	(*Step)(nil),                  // 7: writ.app.v1.Step
-	(*Route)(nil),                 // 8: writ.app.v1.Route
-	(*Query)(nil),                 // 9: writ.app.v1.Query
-	(*Index)(nil),                 // 10: writ.app.v1.Index
-	(*Journal)(nil),               // 11: writ.app.v1.Journal
-	(*Schedule)(nil),              // 12: writ.app.v1.Schedule
-	(*Sink)(nil),                  // 13: writ.app.v1.Sink
-	nil,                           // 14: writ.app.v1.Manifest.ProtosEntry
-	nil,                           // 15: writ.app.v1.Kind.TablesEntry
-	(*durationpb.Duration)(nil),   // 16: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 17: google.protobuf.Timestamp
+	(Request_Unknown)(0),          // 0: writ.app.v1.Request.Unknown
+	(Step_Role)(0),                // 1: writ.app.v1.Step.Role
+	(Schedule_CatchUp)(0),         // 2: writ.app.v1.Schedule.CatchUp
+	(*Manifest)(nil),              // 3: writ.app.v1.Manifest
+	(*Kind)(nil),                  // 4: writ.app.v1.Kind
+	(*Command)(nil),               // 5: writ.app.v1.Command
+	(*Request)(nil),               // 6: writ.app.v1.Request
+	(*Saga)(nil),                  // 7: writ.app.v1.Saga
+	(*Step)(nil),                  // 8: writ.app.v1.Step
+	(*Route)(nil),                 // 9: writ.app.v1.Route
+	(*Query)(nil),                 // 10: writ.app.v1.Query
+	(*Index)(nil),                 // 11: writ.app.v1.Index
+	(*Journal)(nil),               // 12: writ.app.v1.Journal
+	(*Schedule)(nil),              // 13: writ.app.v1.Schedule
+	(*Sink)(nil),                  // 14: writ.app.v1.Sink
+	nil,                           // 15: writ.app.v1.Manifest.ProtosEntry
+	nil,                           // 16: writ.app.v1.Kind.TablesEntry
+	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 18: google.protobuf.Timestamp
 }
 var file_writ_app_v1_manifest_proto_depIdxs = []int32{
-	14, // 0: writ.app.v1.Manifest.protos:type_name -> writ.app.v1.Manifest.ProtosEntry
-	3,  // 1: writ.app.v1.Manifest.kinds:type_name -> writ.app.v1.Kind
-	4,  // 2: writ.app.v1.Kind.commands:type_name -> writ.app.v1.Command
-	9,  // 3: writ.app.v1.Kind.queries:type_name -> writ.app.v1.Query
-	15, // 4: writ.app.v1.Kind.tables:type_name -> writ.app.v1.Kind.TablesEntry
-	10, // 5: writ.app.v1.Kind.indexes:type_name -> writ.app.v1.Index
-	11, // 6: writ.app.v1.Kind.journals:type_name -> writ.app.v1.Journal
-	12, // 7: writ.app.v1.Kind.schedules:type_name -> writ.app.v1.Schedule
-	13, // 8: writ.app.v1.Kind.sinks:type_name -> writ.app.v1.Sink
-	16, // 9: writ.app.v1.Kind.window:type_name -> google.protobuf.Duration
-	16, // 10: writ.app.v1.Kind.expire_idle:type_name -> google.protobuf.Duration
-	5,  // 11: writ.app.v1.Kind.requests:type_name -> writ.app.v1.Request
-	8,  // 12: writ.app.v1.Command.routes:type_name -> writ.app.v1.Route
-	6,  // 13: writ.app.v1.Command.saga:type_name -> writ.app.v1.Saga
-	16, // 14: writ.app.v1.Saga.deadline:type_name -> google.protobuf.Duration
-	7,  // 15: writ.app.v1.Saga.steps:type_name -> writ.app.v1.Step
-	0,  // 16: writ.app.v1.Step.role:type_name -> writ.app.v1.Step.Role
-	16, // 17: writ.app.v1.Journal.retain_for:type_name -> google.protobuf.Duration
-	16, // 18: writ.app.v1.Schedule.every:type_name -> google.protobuf.Duration
-	16, // 19: writ.app.v1.Schedule.after:type_name -> google.protobuf.Duration
-	17, // 20: writ.app.v1.Schedule.at:type_name -> google.protobuf.Timestamp
-	1,  // 21: writ.app.v1.Schedule.catch_up:type_name -> writ.app.v1.Schedule.CatchUp
-	22, // [22:22] is the sub-list for method output_type
-	22, // [22:22] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	15, // 0: writ.app.v1.Manifest.protos:type_name -> writ.app.v1.Manifest.ProtosEntry
+	4,  // 1: writ.app.v1.Manifest.kinds:type_name -> writ.app.v1.Kind
+	5,  // 2: writ.app.v1.Kind.commands:type_name -> writ.app.v1.Command
+	10, // 3: writ.app.v1.Kind.queries:type_name -> writ.app.v1.Query
+	16, // 4: writ.app.v1.Kind.tables:type_name -> writ.app.v1.Kind.TablesEntry
+	11, // 5: writ.app.v1.Kind.indexes:type_name -> writ.app.v1.Index
+	12, // 6: writ.app.v1.Kind.journals:type_name -> writ.app.v1.Journal
+	13, // 7: writ.app.v1.Kind.schedules:type_name -> writ.app.v1.Schedule
+	14, // 8: writ.app.v1.Kind.sinks:type_name -> writ.app.v1.Sink
+	17, // 9: writ.app.v1.Kind.window:type_name -> google.protobuf.Duration
+	17, // 10: writ.app.v1.Kind.expire_idle:type_name -> google.protobuf.Duration
+	6,  // 11: writ.app.v1.Kind.requests:type_name -> writ.app.v1.Request
+	9,  // 12: writ.app.v1.Command.routes:type_name -> writ.app.v1.Route
+	7,  // 13: writ.app.v1.Command.saga:type_name -> writ.app.v1.Saga
+	0,  // 14: writ.app.v1.Request.unknown:type_name -> writ.app.v1.Request.Unknown
+	17, // 15: writ.app.v1.Saga.deadline:type_name -> google.protobuf.Duration
+	8,  // 16: writ.app.v1.Saga.steps:type_name -> writ.app.v1.Step
+	1,  // 17: writ.app.v1.Step.role:type_name -> writ.app.v1.Step.Role
+	17, // 18: writ.app.v1.Journal.retain_for:type_name -> google.protobuf.Duration
+	17, // 19: writ.app.v1.Schedule.every:type_name -> google.protobuf.Duration
+	17, // 20: writ.app.v1.Schedule.after:type_name -> google.protobuf.Duration
+	18, // 21: writ.app.v1.Schedule.at:type_name -> google.protobuf.Timestamp
+	2,  // 22: writ.app.v1.Schedule.catch_up:type_name -> writ.app.v1.Schedule.CatchUp
+	23, // [23:23] is the sub-list for method output_type
+	23, // [23:23] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_writ_app_v1_manifest_proto_init() }
@@ -1356,7 +1437,7 @@ func file_writ_app_v1_manifest_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_app_v1_manifest_proto_rawDesc), len(file_writ_app_v1_manifest_proto_rawDesc)),
-			NumEnums:      2,
+			NumEnums:      3,
 			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   0,

@@ -749,9 +749,7 @@ type SettleCallResponse struct {
 	// After give_up: the call may have taken effect, so it parks instead of being declined.
 	InDoubt bool `protobuf:"varint,1,opt,name=in_doubt,json=inDoubt,proto3" json:"in_doubt,omitempty"`
 	// After give_up: an attempt is still running. If it gets a definite reply, that reply ends the call.
-	Running bool `protobuf:"varint,2,opt,name=running,proto3" json:"running,omitempty"`
-	// What a strict app would refuse in the supplied reply.
-	Warning       string `protobuf:"bytes,10,opt,name=warning,proto3" json:"warning,omitempty"`
+	Running       bool `protobuf:"varint,2,opt,name=running,proto3" json:"running,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -798,13 +796,6 @@ func (x *SettleCallResponse) GetRunning() bool {
 		return x.Running
 	}
 	return false
-}
-
-func (x *SettleCallResponse) GetWarning() string {
-	if x != nil {
-		return x.Warning
-	}
-	return ""
 }
 
 type EraseCallReasonsRequest struct {
@@ -1089,12 +1080,11 @@ const file_writ_node_v1_definitions_proto_rawDesc = "" +
 	"\x05event\x18\x06 \x01(\v2\x13.writ.record.v1.RowR\x05event\x12\x17\n" +
 	"\agive_up\x18\a \x01(\bR\x06giveUp\x12\x14\n" +
 	"\x05reply\x18\b \x01(\fR\x05reply\x12\x17\n" +
-	"\adry_run\x18\t \x01(\bR\x06dryRun\"c\n" +
+	"\adry_run\x18\t \x01(\bR\x06dryRun\"O\n" +
 	"\x12SettleCallResponse\x12\x19\n" +
 	"\bin_doubt\x18\x01 \x01(\bR\ainDoubt\x12\x18\n" +
-	"\arunning\x18\x02 \x01(\bR\arunning\x12\x18\n" +
-	"\awarning\x18\n" +
-	" \x01(\tR\awarning\"/\n" +
+	"\arunning\x18\x02 \x01(\bR\arunningJ\x04\b\n" +
+	"\x10\v\"/\n" +
 	"\x17EraseCallReasonsRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\"C\n" +
 	"\x18EraseCallReasonsResponse\x12'\n" +

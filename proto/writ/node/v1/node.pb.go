@@ -4810,6 +4810,10 @@ type StatusResponse struct {
 	MetaLeader string                 `protobuf:"bytes,8,opt,name=meta_leader,json=metaLeader,proto3" json:"meta_leader,omitempty"`
 	// Newest format that this node's program reads.
 	FormatMax uint32 `protobuf:"varint,9,opt,name=format_max,json=formatMax,proto3" json:"format_max,omitempty"`
+	// The release of the IANA time zone rules that this node uses, such as "2026f".
+	TimeZones string `protobuf:"bytes,13,opt,name=time_zones,json=timeZones,proto3" json:"time_zones,omitempty"`
+	// Before format 12: a sentence for each request of a compiled kind whose body that format changes.
+	ChangedRequests []string `protobuf:"bytes,14,rep,name=changed_requests,json=changedRequests,proto3" json:"changed_requests,omitempty"`
 	// Names of the kinds that this node's program defines.
 	Kinds []string `protobuf:"bytes,10,rep,name=kinds,proto3" json:"kinds,omitempty"`
 	// The members of the meta group's committed configuration. Both lists are empty if it is not known.
@@ -4936,6 +4940,20 @@ func (x *StatusResponse) GetFormatMax() uint32 {
 		return x.FormatMax
 	}
 	return 0
+}
+
+func (x *StatusResponse) GetTimeZones() string {
+	if x != nil {
+		return x.TimeZones
+	}
+	return ""
+}
+
+func (x *StatusResponse) GetChangedRequests() []string {
+	if x != nil {
+		return x.ChangedRequests
+	}
+	return nil
 }
 
 func (x *StatusResponse) GetKinds() []string {
@@ -6658,10 +6676,8 @@ func (x *ChangeLaneRequest) GetDryRun() bool {
 
 // ChangeLaneResponse shows the lane after the change.
 type ChangeLaneResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	Lane  *LaneInfo              `protobuf:"bytes,1,opt,name=lane,proto3" json:"lane,omitempty"`
-	// As in SettleCallResponse.
-	Warning       string `protobuf:"bytes,2,opt,name=warning,proto3" json:"warning,omitempty"`
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Lane          *LaneInfo              `protobuf:"bytes,1,opt,name=lane,proto3" json:"lane,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6701,13 +6717,6 @@ func (x *ChangeLaneResponse) GetLane() *LaneInfo {
 		return x.Lane
 	}
 	return nil
-}
-
-func (x *ChangeLaneResponse) GetWarning() string {
-	if x != nil {
-		return x.Warning
-	}
-	return ""
 }
 
 type ListOutboxRequest struct {
@@ -10093,7 +10102,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\achanges\x18\x02 \x03(\tR\achanges\"K\n" +
 	"\x13AcceptKindsResponse\x12\x18\n" +
 	"\achanges\x18\x01 \x03(\tR\achanges\x12\x1a\n" +
-	"\baccepted\x18\x02 \x01(\bR\baccepted\"\xe6\a\n" +
+	"\baccepted\x18\x02 \x01(\bR\baccepted\"\xb0\b\n" +
 	"\x0eStatusResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1d\n" +
 	"\n" +
@@ -10106,7 +10115,10 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\vmeta_leader\x18\b \x01(\tR\n" +
 	"metaLeader\x12\x1d\n" +
 	"\n" +
-	"format_max\x18\t \x01(\rR\tformatMax\x12\x14\n" +
+	"format_max\x18\t \x01(\rR\tformatMax\x12\x1d\n" +
+	"\n" +
+	"time_zones\x18\r \x01(\tR\ttimeZones\x12)\n" +
+	"\x10changed_requests\x18\x0e \x03(\tR\x0fchangedRequests\x12\x14\n" +
 	"\x05kinds\x18\n" +
 	" \x03(\tR\x05kinds\x12\x1f\n" +
 	"\vmeta_voters\x18\v \x03(\tR\n" +
@@ -10290,10 +10302,9 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x04SKIP\x10\x02\x12\t\n" +
 	"\x05PAUSE\x10\x03\x12\n" +
 	"\n" +
-	"\x06RESUME\x10\x04\"Z\n" +
+	"\x06RESUME\x10\x04\"F\n" +
 	"\x12ChangeLaneResponse\x12*\n" +
-	"\x04lane\x18\x01 \x01(\v2\x16.writ.node.v1.LaneInfoR\x04lane\x12\x18\n" +
-	"\awarning\x18\x02 \x01(\tR\awarning\"\xa8\x01\n" +
+	"\x04lane\x18\x01 \x01(\v2\x16.writ.node.v1.LaneInfoR\x04laneJ\x04\b\x02\x10\x03\"\xa8\x01\n" +
 	"\x11ListOutboxRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x120\n" +
 	"\x06filter\x18\x02 \x01(\v2\x18.writ.node.v1.LaneFilterR\x06filter\x12\x14\n" +

@@ -211,7 +211,7 @@ func (x Request_Withdrawal) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Request_Withdrawal.Descriptor instead.
 func (Request_Withdrawal) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{6, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{7, 0}
 }
 
 type SagaControl_Action int32
@@ -277,7 +277,7 @@ func (x SagaControl_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SagaControl_Action.Descriptor instead.
 func (SagaControl_Action) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{7, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{8, 0}
 }
 
 type Purge_Step int32
@@ -374,7 +374,7 @@ func (x Purge_Step) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Purge_Step.Descriptor instead.
 func (Purge_Step) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{19, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{20, 0}
 }
 
 type Outcome_Decision int32
@@ -426,7 +426,7 @@ func (x Outcome_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome_Decision.Descriptor instead.
 func (Outcome_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{24, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{25, 0}
 }
 
 // Code classifies a reason, so that no decision depends on its wording.
@@ -483,7 +483,7 @@ func (x Park_Code) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Park_Code.Descriptor instead.
 func (Park_Code) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30, 0}
 }
 
 type Lane_Status int32
@@ -532,7 +532,7 @@ func (x Lane_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Lane_Status.Descriptor instead.
 func (Lane_Status) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{36, 0}
 }
 
 // CatchUp says how a repeating timer handles the occurrences that it has missed.
@@ -583,7 +583,7 @@ func (x Timer_CatchUp) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Timer_CatchUp.Descriptor instead.
 func (Timer_CatchUp) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{36, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{37, 0}
 }
 
 type Saga_State int32
@@ -639,7 +639,7 @@ func (x Saga_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Saga_State.Descriptor instead.
 func (Saga_State) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{39, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{40, 0}
 }
 
 type SagaStep_Action int32
@@ -694,7 +694,7 @@ func (x SagaStep_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SagaStep_Action.Descriptor instead.
 func (SagaStep_Action) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{41, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{42, 0}
 }
 
 type SagaCall_State int32
@@ -772,7 +772,7 @@ func (x SagaCall_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SagaCall_State.Descriptor instead.
 func (SagaCall_State) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{43, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{44, 0}
 }
 
 // Ref names an entity. The tenant is part of the identity everywhere.
@@ -1002,6 +1002,8 @@ type Row struct {
 	Answers *Request `protobuf:"bytes,19,opt,name=answers,proto3" json:"answers,omitempty"`
 	// From format 8 on: set if the emitter has made the first attempt at this call to a sink itself.
 	Direct *DirectAttempt `protobuf:"bytes,20,opt,name=direct,proto3" json:"direct,omitempty"`
+	// From format 12 on: set if the event is a request that its sink sends with these zeros, and with plain decimals.
+	Zeros *Zeros `protobuf:"bytes,21,opt,name=zeros,proto3" json:"zeros,omitempty"`
 	// From format 7 on: the command that has led to this event, and the number of steps since. It is only for
 	// diagnosis. See the package internal/base/chain.
 	Chain uint64 `protobuf:"varint,30,opt,name=chain,proto3" json:"chain,omitempty"`
@@ -1181,6 +1183,13 @@ func (x *Row) GetDirect() *DirectAttempt {
 	return nil
 }
 
+func (x *Row) GetZeros() *Zeros {
+	if x != nil {
+		return x.Zeros
+	}
+	return nil
+}
+
 func (x *Row) GetChain() uint64 {
 	if x != nil {
 		return x.Chain
@@ -1191,6 +1200,52 @@ func (x *Row) GetChain() uint64 {
 func (x *Row) GetAwaited() *Awaited {
 	if x != nil {
 		return x.Awaited
+	}
+	return nil
+}
+
+// Zeros lists the fields that an emitter has left at zero, which protobuf cannot tell from those that a later deploy adds.
+type Zeros struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The numbers of the fields that lead to each, such as "2.1".
+	Paths         []string `protobuf:"bytes,1,rep,name=paths,proto3" json:"paths,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Zeros) Reset() {
+	*x = Zeros{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Zeros) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Zeros) ProtoMessage() {}
+
+func (x *Zeros) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Zeros.ProtoReflect.Descriptor instead.
+func (*Zeros) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Zeros) GetPaths() []string {
+	if x != nil {
+		return x.Paths
 	}
 	return nil
 }
@@ -1211,7 +1266,7 @@ type DirectAttempt struct {
 
 func (x *DirectAttempt) Reset() {
 	*x = DirectAttempt{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[4]
+	mi := &file_writ_record_v1_record_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1223,7 +1278,7 @@ func (x *DirectAttempt) String() string {
 func (*DirectAttempt) ProtoMessage() {}
 
 func (x *DirectAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[4]
+	mi := &file_writ_record_v1_record_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1236,7 +1291,7 @@ func (x *DirectAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectAttempt.ProtoReflect.Descriptor instead.
 func (*DirectAttempt) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{4}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *DirectAttempt) GetCall() *v1.Call {
@@ -1276,7 +1331,7 @@ type DirectResult struct {
 
 func (x *DirectResult) Reset() {
 	*x = DirectResult{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[5]
+	mi := &file_writ_record_v1_record_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1288,7 +1343,7 @@ func (x *DirectResult) String() string {
 func (*DirectResult) ProtoMessage() {}
 
 func (x *DirectResult) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[5]
+	mi := &file_writ_record_v1_record_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1301,7 +1356,7 @@ func (x *DirectResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectResult.ProtoReflect.Descriptor instead.
 func (*DirectResult) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{5}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *DirectResult) GetDestination() *Ref {
@@ -1377,7 +1432,7 @@ type Request struct {
 
 func (x *Request) Reset() {
 	*x = Request{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[6]
+	mi := &file_writ_record_v1_record_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1389,7 +1444,7 @@ func (x *Request) String() string {
 func (*Request) ProtoMessage() {}
 
 func (x *Request) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[6]
+	mi := &file_writ_record_v1_record_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1402,7 +1457,7 @@ func (x *Request) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Request.ProtoReflect.Descriptor instead.
 func (*Request) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{6}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Request) GetCommand() bool {
@@ -1543,7 +1598,7 @@ type SagaControl struct {
 
 func (x *SagaControl) Reset() {
 	*x = SagaControl{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[7]
+	mi := &file_writ_record_v1_record_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1555,7 +1610,7 @@ func (x *SagaControl) String() string {
 func (*SagaControl) ProtoMessage() {}
 
 func (x *SagaControl) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[7]
+	mi := &file_writ_record_v1_record_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1568,7 +1623,7 @@ func (x *SagaControl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SagaControl.ProtoReflect.Descriptor instead.
 func (*SagaControl) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{7}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SagaControl) GetAction() SagaControl_Action {
@@ -1599,7 +1654,7 @@ type KeyClaim struct {
 
 func (x *KeyClaim) Reset() {
 	*x = KeyClaim{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[8]
+	mi := &file_writ_record_v1_record_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1611,7 +1666,7 @@ func (x *KeyClaim) String() string {
 func (*KeyClaim) ProtoMessage() {}
 
 func (x *KeyClaim) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[8]
+	mi := &file_writ_record_v1_record_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1624,7 +1679,7 @@ func (x *KeyClaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyClaim.ProtoReflect.Descriptor instead.
 func (*KeyClaim) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{8}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *KeyClaim) GetSaga() string {
@@ -1662,7 +1717,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[9]
+	mi := &file_writ_record_v1_record_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1674,7 +1729,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[9]
+	mi := &file_writ_record_v1_record_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1687,7 +1742,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{9}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Entry) GetFormat() uint32 {
@@ -1735,7 +1790,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[10]
+	mi := &file_writ_record_v1_record_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1747,7 +1802,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[10]
+	mi := &file_writ_record_v1_record_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1760,7 +1815,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{10}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Record) GetEpoch() uint64 {
@@ -1938,7 +1993,7 @@ type TermStart struct {
 
 func (x *TermStart) Reset() {
 	*x = TermStart{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[11]
+	mi := &file_writ_record_v1_record_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1950,7 +2005,7 @@ func (x *TermStart) String() string {
 func (*TermStart) ProtoMessage() {}
 
 func (x *TermStart) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[11]
+	mi := &file_writ_record_v1_record_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1963,7 +2018,7 @@ func (x *TermStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TermStart.ProtoReflect.Descriptor instead.
 func (*TermStart) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{11}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TermStart) GetNode() string {
@@ -1998,7 +2053,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[12]
+	mi := &file_writ_record_v1_record_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2010,7 +2065,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[12]
+	mi := &file_writ_record_v1_record_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2023,7 +2078,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{12}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Checkpoint) GetAudit() string {
@@ -2048,7 +2103,7 @@ type Seal struct {
 
 func (x *Seal) Reset() {
 	*x = Seal{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[13]
+	mi := &file_writ_record_v1_record_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2060,7 +2115,7 @@ func (x *Seal) String() string {
 func (*Seal) ProtoMessage() {}
 
 func (x *Seal) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[13]
+	mi := &file_writ_record_v1_record_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2073,7 +2128,7 @@ func (x *Seal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Seal.ProtoReflect.Descriptor instead.
 func (*Seal) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{13}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Seal) GetChildren() []*Seal_Child {
@@ -2108,7 +2163,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[14]
+	mi := &file_writ_record_v1_record_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2120,7 +2175,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[14]
+	mi := &file_writ_record_v1_record_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2133,7 +2188,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{14}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Note) GetText() string {
@@ -2164,7 +2219,7 @@ type Mutation struct {
 
 func (x *Mutation) Reset() {
 	*x = Mutation{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[15]
+	mi := &file_writ_record_v1_record_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2176,7 +2231,7 @@ func (x *Mutation) String() string {
 func (*Mutation) ProtoMessage() {}
 
 func (x *Mutation) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[15]
+	mi := &file_writ_record_v1_record_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2189,7 +2244,7 @@ func (x *Mutation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mutation.ProtoReflect.Descriptor instead.
 func (*Mutation) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{15}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Mutation) GetBucket() Bucket {
@@ -2251,7 +2306,7 @@ type Indexed struct {
 
 func (x *Indexed) Reset() {
 	*x = Indexed{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[16]
+	mi := &file_writ_record_v1_record_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2263,7 +2318,7 @@ func (x *Indexed) String() string {
 func (*Indexed) ProtoMessage() {}
 
 func (x *Indexed) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[16]
+	mi := &file_writ_record_v1_record_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2276,7 +2331,7 @@ func (x *Indexed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Indexed.ProtoReflect.Descriptor instead.
 func (*Indexed) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{16}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Indexed) GetValues() []*IndexValue {
@@ -2301,7 +2356,7 @@ type IndexValue struct {
 
 func (x *IndexValue) Reset() {
 	*x = IndexValue{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[17]
+	mi := &file_writ_record_v1_record_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2313,7 +2368,7 @@ func (x *IndexValue) String() string {
 func (*IndexValue) ProtoMessage() {}
 
 func (x *IndexValue) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[17]
+	mi := &file_writ_record_v1_record_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2326,7 +2381,7 @@ func (x *IndexValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexValue.ProtoReflect.Descriptor instead.
 func (*IndexValue) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{17}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *IndexValue) GetName() string {
@@ -2372,7 +2427,7 @@ type Reindex struct {
 
 func (x *Reindex) Reset() {
 	*x = Reindex{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[18]
+	mi := &file_writ_record_v1_record_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2384,7 +2439,7 @@ func (x *Reindex) String() string {
 func (*Reindex) ProtoMessage() {}
 
 func (x *Reindex) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[18]
+	mi := &file_writ_record_v1_record_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2397,7 +2452,7 @@ func (x *Reindex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reindex.ProtoReflect.Descriptor instead.
 func (*Reindex) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{18}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Reindex) GetEntity() *Ref {
@@ -2446,7 +2501,7 @@ type Purge struct {
 
 func (x *Purge) Reset() {
 	*x = Purge{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[19]
+	mi := &file_writ_record_v1_record_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2458,7 +2513,7 @@ func (x *Purge) String() string {
 func (*Purge) ProtoMessage() {}
 
 func (x *Purge) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[19]
+	mi := &file_writ_record_v1_record_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2471,7 +2526,7 @@ func (x *Purge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purge.ProtoReflect.Descriptor instead.
 func (*Purge) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{19}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Purge) GetStep() Purge_Step {
@@ -2565,7 +2620,7 @@ type FinishedTimer struct {
 
 func (x *FinishedTimer) Reset() {
 	*x = FinishedTimer{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[20]
+	mi := &file_writ_record_v1_record_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2577,7 +2632,7 @@ func (x *FinishedTimer) String() string {
 func (*FinishedTimer) ProtoMessage() {}
 
 func (x *FinishedTimer) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[20]
+	mi := &file_writ_record_v1_record_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2590,7 +2645,7 @@ func (x *FinishedTimer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishedTimer.ProtoReflect.Descriptor instead.
 func (*FinishedTimer) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{20}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *FinishedTimer) GetKey() []byte {
@@ -2628,7 +2683,7 @@ type IdleLane struct {
 
 func (x *IdleLane) Reset() {
 	*x = IdleLane{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[21]
+	mi := &file_writ_record_v1_record_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2640,7 +2695,7 @@ func (x *IdleLane) String() string {
 func (*IdleLane) ProtoMessage() {}
 
 func (x *IdleLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[21]
+	mi := &file_writ_record_v1_record_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2653,7 +2708,7 @@ func (x *IdleLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdleLane.ProtoReflect.Descriptor instead.
 func (*IdleLane) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{21}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *IdleLane) GetSource() *Ref {
@@ -2724,7 +2779,7 @@ type Commit struct {
 
 func (x *Commit) Reset() {
 	*x = Commit{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[22]
+	mi := &file_writ_record_v1_record_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2736,7 +2791,7 @@ func (x *Commit) String() string {
 func (*Commit) ProtoMessage() {}
 
 func (x *Commit) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[22]
+	mi := &file_writ_record_v1_record_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2749,7 +2804,7 @@ func (x *Commit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Commit.ProtoReflect.Descriptor instead.
 func (*Commit) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{22}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Commit) GetEntity() *Ref {
@@ -2875,14 +2930,16 @@ type Key struct {
 	// later, in Unix nanoseconds.
 	AcceptedAt int64 `protobuf:"varint,5,opt,name=accepted_at,json=acceptedAt,proto3" json:"accepted_at,omitempty"`
 	// Log time after which the key may be forgotten, nanoseconds.
-	ExpiresAt     int64 `protobuf:"varint,6,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"`
+	ExpiresAt int64 `protobuf:"varint,6,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"`
+	// From format 12 on: a hash of the schema that the command had. It is 0 if that is not known.
+	Schema        uint32 `protobuf:"varint,7,opt,name=schema,proto3" json:"schema,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[23]
+	mi := &file_writ_record_v1_record_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2894,7 +2951,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[23]
+	mi := &file_writ_record_v1_record_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2907,7 +2964,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{23}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Key) GetCommandType() string {
@@ -2952,6 +3009,13 @@ func (x *Key) GetExpiresAt() int64 {
 	return 0
 }
 
+func (x *Key) GetSchema() uint32 {
+	if x != nil {
+		return x.Schema
+	}
+	return 0
+}
+
 // Outcome is the stored answer to a command.
 type Outcome struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -2979,7 +3043,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[24]
+	mi := &file_writ_record_v1_record_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2991,7 +3055,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[24]
+	mi := &file_writ_record_v1_record_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3004,7 +3068,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{24}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Outcome) GetDecision() Outcome_Decision {
@@ -3098,7 +3162,7 @@ type Emitted struct {
 
 func (x *Emitted) Reset() {
 	*x = Emitted{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[25]
+	mi := &file_writ_record_v1_record_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3110,7 +3174,7 @@ func (x *Emitted) String() string {
 func (*Emitted) ProtoMessage() {}
 
 func (x *Emitted) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[25]
+	mi := &file_writ_record_v1_record_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3123,7 +3187,7 @@ func (x *Emitted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Emitted.ProtoReflect.Descriptor instead.
 func (*Emitted) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{25}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Emitted) GetKind() string {
@@ -3172,7 +3236,7 @@ type AppliedMark struct {
 
 func (x *AppliedMark) Reset() {
 	*x = AppliedMark{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[26]
+	mi := &file_writ_record_v1_record_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3184,7 +3248,7 @@ func (x *AppliedMark) String() string {
 func (*AppliedMark) ProtoMessage() {}
 
 func (x *AppliedMark) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[26]
+	mi := &file_writ_record_v1_record_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3197,7 +3261,7 @@ func (x *AppliedMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedMark.ProtoReflect.Descriptor instead.
 func (*AppliedMark) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{26}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *AppliedMark) GetSource() *Ref {
@@ -3263,7 +3327,7 @@ type LaneUpdate struct {
 
 func (x *LaneUpdate) Reset() {
 	*x = LaneUpdate{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[27]
+	mi := &file_writ_record_v1_record_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3275,7 +3339,7 @@ func (x *LaneUpdate) String() string {
 func (*LaneUpdate) ProtoMessage() {}
 
 func (x *LaneUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[27]
+	mi := &file_writ_record_v1_record_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3288,7 +3352,7 @@ func (x *LaneUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneUpdate.ProtoReflect.Descriptor instead.
 func (*LaneUpdate) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{27}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *LaneUpdate) GetSource() *Ref {
@@ -3423,7 +3487,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[28]
+	mi := &file_writ_record_v1_record_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3435,7 +3499,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[28]
+	mi := &file_writ_record_v1_record_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3448,7 +3512,7 @@ func (x *Attempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attempt.ProtoReflect.Descriptor instead.
 func (*Attempt) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Attempt) GetLaneSequence() uint64 {
@@ -3485,7 +3549,7 @@ type Park struct {
 
 func (x *Park) Reset() {
 	*x = Park{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[29]
+	mi := &file_writ_record_v1_record_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3497,7 +3561,7 @@ func (x *Park) String() string {
 func (*Park) ProtoMessage() {}
 
 func (x *Park) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[29]
+	mi := &file_writ_record_v1_record_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3510,7 +3574,7 @@ func (x *Park) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Park.ProtoReflect.Descriptor instead.
 func (*Park) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Park) GetLaneSequence() uint64 {
@@ -3544,7 +3608,7 @@ type Pause struct {
 
 func (x *Pause) Reset() {
 	*x = Pause{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[30]
+	mi := &file_writ_record_v1_record_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3556,7 +3620,7 @@ func (x *Pause) String() string {
 func (*Pause) ProtoMessage() {}
 
 func (x *Pause) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[30]
+	mi := &file_writ_record_v1_record_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3569,7 +3633,7 @@ func (x *Pause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pause.ProtoReflect.Descriptor instead.
 func (*Pause) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Pause) GetReason() string {
@@ -3590,7 +3654,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[31]
+	mi := &file_writ_record_v1_record_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3602,7 +3666,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[31]
+	mi := &file_writ_record_v1_record_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3615,7 +3679,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Expire) GetThroughGeneration() uint64 {
@@ -3657,7 +3721,7 @@ type EntityRecord struct {
 
 func (x *EntityRecord) Reset() {
 	*x = EntityRecord{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[32]
+	mi := &file_writ_record_v1_record_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3669,7 +3733,7 @@ func (x *EntityRecord) String() string {
 func (*EntityRecord) ProtoMessage() {}
 
 func (x *EntityRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[32]
+	mi := &file_writ_record_v1_record_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3682,7 +3746,7 @@ func (x *EntityRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EntityRecord.ProtoReflect.Descriptor instead.
 func (*EntityRecord) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{32}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *EntityRecord) GetVersion() uint64 {
@@ -3780,7 +3844,7 @@ type KeyRecord struct {
 
 func (x *KeyRecord) Reset() {
 	*x = KeyRecord{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	mi := &file_writ_record_v1_record_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3792,7 +3856,7 @@ func (x *KeyRecord) String() string {
 func (*KeyRecord) ProtoMessage() {}
 
 func (x *KeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	mi := &file_writ_record_v1_record_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3805,7 +3869,7 @@ func (x *KeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyRecord.ProtoReflect.Descriptor instead.
 func (*KeyRecord) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{33}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *KeyRecord) GetKey() *Key {
@@ -3843,7 +3907,7 @@ type Applied struct {
 
 func (x *Applied) Reset() {
 	*x = Applied{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[34]
+	mi := &file_writ_record_v1_record_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3855,7 +3919,7 @@ func (x *Applied) String() string {
 func (*Applied) ProtoMessage() {}
 
 func (x *Applied) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[34]
+	mi := &file_writ_record_v1_record_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3868,7 +3932,7 @@ func (x *Applied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Applied.ProtoReflect.Descriptor instead.
 func (*Applied) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{34}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Applied) GetEpoch() uint64 {
@@ -3943,7 +4007,7 @@ type Lane struct {
 
 func (x *Lane) Reset() {
 	*x = Lane{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[35]
+	mi := &file_writ_record_v1_record_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3955,7 +4019,7 @@ func (x *Lane) String() string {
 func (*Lane) ProtoMessage() {}
 
 func (x *Lane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[35]
+	mi := &file_writ_record_v1_record_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3968,7 +4032,7 @@ func (x *Lane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lane.ProtoReflect.Descriptor instead.
 func (*Lane) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Lane) GetNumbered() uint64 {
@@ -4106,6 +4170,10 @@ type Timer struct {
 	Claim *KeyClaim `protobuf:"bytes,48,opt,name=claim,proto3" json:"claim,omitempty"`
 	// From format 9 on: the timer was set because of an event with Row.DOUBTED_UNDO.
 	DoubtedUndo bool `protobuf:"varint,49,opt,name=doubted_undo,json=doubtedUndo,proto3" json:"doubted_undo,omitempty"`
+	// For a cron expression in a time zone: the zone's offset from UTC in seconds, by the rules that have computed due.
+	// It counts only while offset_at equals due.
+	Offset   int32 `protobuf:"zigzag32,50,opt,name=offset,proto3" json:"offset,omitempty"`
+	OffsetAt int64 `protobuf:"varint,51,opt,name=offset_at,json=offsetAt,proto3" json:"offset_at,omitempty"`
 	// From format 7 on, in a timer that does not repeat: as in Row.
 	Chain         uint64 `protobuf:"varint,60,opt,name=chain,proto3" json:"chain,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4114,7 +4182,7 @@ type Timer struct {
 
 func (x *Timer) Reset() {
 	*x = Timer{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[36]
+	mi := &file_writ_record_v1_record_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4126,7 +4194,7 @@ func (x *Timer) String() string {
 func (*Timer) ProtoMessage() {}
 
 func (x *Timer) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[36]
+	mi := &file_writ_record_v1_record_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4139,7 +4207,7 @@ func (x *Timer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timer.ProtoReflect.Descriptor instead.
 func (*Timer) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{36}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Timer) GetSet() uint64 {
@@ -4317,6 +4385,20 @@ func (x *Timer) GetDoubtedUndo() bool {
 	return false
 }
 
+func (x *Timer) GetOffset() int32 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *Timer) GetOffsetAt() int64 {
+	if x != nil {
+		return x.OffsetAt
+	}
+	return 0
+}
+
 func (x *Timer) GetChain() uint64 {
 	if x != nil {
 		return x.Chain
@@ -4346,7 +4428,7 @@ type DeferredReply struct {
 
 func (x *DeferredReply) Reset() {
 	*x = DeferredReply{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[37]
+	mi := &file_writ_record_v1_record_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4358,7 +4440,7 @@ func (x *DeferredReply) String() string {
 func (*DeferredReply) ProtoMessage() {}
 
 func (x *DeferredReply) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[37]
+	mi := &file_writ_record_v1_record_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4371,7 +4453,7 @@ func (x *DeferredReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeferredReply.ProtoReflect.Descriptor instead.
 func (*DeferredReply) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{37}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *DeferredReply) GetKey() *Key {
@@ -4437,7 +4519,7 @@ type Awaited struct {
 
 func (x *Awaited) Reset() {
 	*x = Awaited{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[38]
+	mi := &file_writ_record_v1_record_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4449,7 +4531,7 @@ func (x *Awaited) String() string {
 func (*Awaited) ProtoMessage() {}
 
 func (x *Awaited) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[38]
+	mi := &file_writ_record_v1_record_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4462,7 +4544,7 @@ func (x *Awaited) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Awaited.ProtoReflect.Descriptor instead.
 func (*Awaited) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{38}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Awaited) GetKind() string {
@@ -4562,7 +4644,7 @@ type Saga struct {
 
 func (x *Saga) Reset() {
 	*x = Saga{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[39]
+	mi := &file_writ_record_v1_record_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4574,7 +4656,7 @@ func (x *Saga) String() string {
 func (*Saga) ProtoMessage() {}
 
 func (x *Saga) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[39]
+	mi := &file_writ_record_v1_record_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4587,7 +4669,7 @@ func (x *Saga) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Saga.ProtoReflect.Descriptor instead.
 func (*Saga) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{39}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Saga) GetId() string {
@@ -4825,7 +4907,7 @@ type DroppedSteps struct {
 
 func (x *DroppedSteps) Reset() {
 	*x = DroppedSteps{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[40]
+	mi := &file_writ_record_v1_record_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4837,7 +4919,7 @@ func (x *DroppedSteps) String() string {
 func (*DroppedSteps) ProtoMessage() {}
 
 func (x *DroppedSteps) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[40]
+	mi := &file_writ_record_v1_record_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4850,7 +4932,7 @@ func (x *DroppedSteps) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DroppedSteps.ProtoReflect.Descriptor instead.
 func (*DroppedSteps) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{40}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *DroppedSteps) GetName() string {
@@ -4895,7 +4977,7 @@ type SagaStep struct {
 
 func (x *SagaStep) Reset() {
 	*x = SagaStep{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[41]
+	mi := &file_writ_record_v1_record_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4907,7 +4989,7 @@ func (x *SagaStep) String() string {
 func (*SagaStep) ProtoMessage() {}
 
 func (x *SagaStep) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[41]
+	mi := &file_writ_record_v1_record_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4920,7 +5002,7 @@ func (x *SagaStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SagaStep.ProtoReflect.Descriptor instead.
 func (*SagaStep) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{41}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SagaStep) GetName() string {
@@ -5037,7 +5119,7 @@ type SagaRequest struct {
 
 func (x *SagaRequest) Reset() {
 	*x = SagaRequest{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[42]
+	mi := &file_writ_record_v1_record_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5049,7 +5131,7 @@ func (x *SagaRequest) String() string {
 func (*SagaRequest) ProtoMessage() {}
 
 func (x *SagaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[42]
+	mi := &file_writ_record_v1_record_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5062,7 +5144,7 @@ func (x *SagaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SagaRequest.ProtoReflect.Descriptor instead.
 func (*SagaRequest) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{42}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *SagaRequest) GetCall() *SagaCall {
@@ -5175,7 +5257,7 @@ type SagaCall struct {
 
 func (x *SagaCall) Reset() {
 	*x = SagaCall{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[43]
+	mi := &file_writ_record_v1_record_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5187,7 +5269,7 @@ func (x *SagaCall) String() string {
 func (*SagaCall) ProtoMessage() {}
 
 func (x *SagaCall) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[43]
+	mi := &file_writ_record_v1_record_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5200,7 +5282,7 @@ func (x *SagaCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SagaCall.ProtoReflect.Descriptor instead.
 func (*SagaCall) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{43}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SagaCall) GetState() SagaCall_State {
@@ -5397,7 +5479,7 @@ type SagaSignal struct {
 
 func (x *SagaSignal) Reset() {
 	*x = SagaSignal{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[44]
+	mi := &file_writ_record_v1_record_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5409,7 +5491,7 @@ func (x *SagaSignal) String() string {
 func (*SagaSignal) ProtoMessage() {}
 
 func (x *SagaSignal) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[44]
+	mi := &file_writ_record_v1_record_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5422,7 +5504,7 @@ func (x *SagaSignal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SagaSignal.ProtoReflect.Descriptor instead.
 func (*SagaSignal) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{44}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SagaSignal) GetStep() string {
@@ -5459,7 +5541,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[45]
+	mi := &file_writ_record_v1_record_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5471,7 +5553,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[45]
+	mi := &file_writ_record_v1_record_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5484,7 +5566,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{45}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Refusal) GetCode() uint32 {
@@ -5559,7 +5641,7 @@ type ShardMeta struct {
 
 func (x *ShardMeta) Reset() {
 	*x = ShardMeta{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[46]
+	mi := &file_writ_record_v1_record_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5571,7 +5653,7 @@ func (x *ShardMeta) String() string {
 func (*ShardMeta) ProtoMessage() {}
 
 func (x *ShardMeta) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[46]
+	mi := &file_writ_record_v1_record_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5584,7 +5666,7 @@ func (x *ShardMeta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMeta.ProtoReflect.Descriptor instead.
 func (*ShardMeta) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{46}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ShardMeta) GetFormat() uint32 {
@@ -5753,7 +5835,7 @@ type KeyHorizon struct {
 
 func (x *KeyHorizon) Reset() {
 	*x = KeyHorizon{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[47]
+	mi := &file_writ_record_v1_record_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5765,7 +5847,7 @@ func (x *KeyHorizon) String() string {
 func (*KeyHorizon) ProtoMessage() {}
 
 func (x *KeyHorizon) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[47]
+	mi := &file_writ_record_v1_record_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5778,7 +5860,7 @@ func (x *KeyHorizon) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyHorizon.ProtoReflect.Descriptor instead.
 func (*KeyHorizon) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{47}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *KeyHorizon) GetKind() string {
@@ -5839,7 +5921,7 @@ type Counters struct {
 
 func (x *Counters) Reset() {
 	*x = Counters{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[48]
+	mi := &file_writ_record_v1_record_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5851,7 +5933,7 @@ func (x *Counters) String() string {
 func (*Counters) ProtoMessage() {}
 
 func (x *Counters) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[48]
+	mi := &file_writ_record_v1_record_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5864,7 +5946,7 @@ func (x *Counters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counters.ProtoReflect.Descriptor instead.
 func (*Counters) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{48}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Counters) GetChanges() uint64 {
@@ -5958,7 +6040,7 @@ type Generation struct {
 
 func (x *Generation) Reset() {
 	*x = Generation{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[49]
+	mi := &file_writ_record_v1_record_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5970,7 +6052,7 @@ func (x *Generation) String() string {
 func (*Generation) ProtoMessage() {}
 
 func (x *Generation) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[49]
+	mi := &file_writ_record_v1_record_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5983,7 +6065,7 @@ func (x *Generation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Generation.ProtoReflect.Descriptor instead.
 func (*Generation) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{49}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Generation) GetKeys() uint64 {
@@ -6047,7 +6129,7 @@ type KindStats struct {
 
 func (x *KindStats) Reset() {
 	*x = KindStats{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[50]
+	mi := &file_writ_record_v1_record_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6059,7 +6141,7 @@ func (x *KindStats) String() string {
 func (*KindStats) ProtoMessage() {}
 
 func (x *KindStats) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[50]
+	mi := &file_writ_record_v1_record_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6072,7 +6154,7 @@ func (x *KindStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindStats.ProtoReflect.Descriptor instead.
 func (*KindStats) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{50}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *KindStats) GetLive() int64 {
@@ -6110,7 +6192,7 @@ type Seal_Child struct {
 
 func (x *Seal_Child) Reset() {
 	*x = Seal_Child{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[51]
+	mi := &file_writ_record_v1_record_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6122,7 +6204,7 @@ func (x *Seal_Child) String() string {
 func (*Seal_Child) ProtoMessage() {}
 
 func (x *Seal_Child) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[51]
+	mi := &file_writ_record_v1_record_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6135,7 +6217,7 @@ func (x *Seal_Child) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Seal_Child.ProtoReflect.Descriptor instead.
 func (*Seal_Child) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{13, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{14, 0}
 }
 
 func (x *Seal_Child) GetShard() uint32 {
@@ -6181,7 +6263,7 @@ type Timer_Calendar struct {
 
 func (x *Timer_Calendar) Reset() {
 	*x = Timer_Calendar{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[52]
+	mi := &file_writ_record_v1_record_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6193,7 +6275,7 @@ func (x *Timer_Calendar) String() string {
 func (*Timer_Calendar) ProtoMessage() {}
 
 func (x *Timer_Calendar) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[52]
+	mi := &file_writ_record_v1_record_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6206,7 +6288,7 @@ func (x *Timer_Calendar) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timer_Calendar.ProtoReflect.Descriptor instead.
 func (*Timer_Calendar) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{36, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{37, 0}
 }
 
 func (x *Timer_Calendar) GetCron() string {
@@ -6250,7 +6332,7 @@ type KindStats_Index struct {
 
 func (x *KindStats_Index) Reset() {
 	*x = KindStats_Index{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[54]
+	mi := &file_writ_record_v1_record_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6262,7 +6344,7 @@ func (x *KindStats_Index) String() string {
 func (*KindStats_Index) ProtoMessage() {}
 
 func (x *KindStats_Index) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[54]
+	mi := &file_writ_record_v1_record_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6275,7 +6357,7 @@ func (x *KindStats_Index) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindStats_Index.ProtoReflect.Descriptor instead.
 func (*KindStats_Index) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{50, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{51, 0}
 }
 
 func (x *KindStats_Index) GetName() string {
@@ -6322,7 +6404,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aEventId\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1a\n" +
-	"\bsequence\x18\x03 \x01(\x04R\bsequence\"\xe8\x06\n" +
+	"\bsequence\x18\x03 \x01(\x04R\bsequence\"\x95\a\n" +
 	"\x03Row\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1a\n" +
@@ -6345,7 +6427,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\bdeadline\x18\x11 \x01(\x03R\bdeadline\x121\n" +
 	"\arequest\x18\x12 \x01(\v2\x17.writ.record.v1.RequestR\arequest\x121\n" +
 	"\aanswers\x18\x13 \x01(\v2\x17.writ.record.v1.RequestR\aanswers\x125\n" +
-	"\x06direct\x18\x14 \x01(\v2\x1d.writ.record.v1.DirectAttemptR\x06direct\x12\x14\n" +
+	"\x06direct\x18\x14 \x01(\v2\x1d.writ.record.v1.DirectAttemptR\x06direct\x12+\n" +
+	"\x05zeros\x18\x15 \x01(\v2\x15.writ.record.v1.ZerosR\x05zeros\x12\x14\n" +
 	"\x05chain\x18\x1e \x01(\x04R\x05chain\x121\n" +
 	"\aawaited\x18( \x01(\v2\x17.writ.record.v1.AwaitedR\aawaited\"P\n" +
 	"\bSalvaged\x12\x18\n" +
@@ -6353,7 +6436,9 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"\x06ITSELF\x10\x01\x12\f\n" +
 	"\bANCESTOR\x10\x02\x12\x10\n" +
-	"\fDOUBTED_UNDO\x10\x03\"\x7f\n" +
+	"\fDOUBTED_UNDO\x10\x03\"\x1d\n" +
+	"\x05Zeros\x12\x14\n" +
+	"\x05paths\x18\x01 \x03(\tR\x05paths\"\x7f\n" +
 	"\rDirectAttempt\x12&\n" +
 	"\x04call\x18\x01 \x01(\v2\x12.writ.sink.v1.CallR\x04call\x12\x18\n" +
 	"\astarted\x18\x02 \x01(\fR\astarted\x12,\n" +
@@ -6529,7 +6614,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x0esequence_floor\x18\x0e \x01(\x04R\rsequenceFloor\x12\x18\n" +
 	"\aundated\x18\x0f \x01(\bR\aundated\x124\n" +
 	"\x06direct\x18\x10 \x01(\v2\x1c.writ.record.v1.DirectResultR\x06direct\x127\n" +
-	"\tcompleted\x18( \x03(\v2\x19.writ.record.v1.KeyRecordR\tcompleted\"\xd1\x01\n" +
+	"\tcompleted\x18( \x03(\v2\x19.writ.record.v1.KeyRecordR\tcompleted\"\xe9\x01\n" +
 	"\x03Key\x12!\n" +
 	"\fcommand_type\x18\x01 \x01(\tR\vcommandType\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x123\n" +
@@ -6538,7 +6623,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\vaccepted_at\x18\x05 \x01(\x03R\n" +
 	"acceptedAt\x12\x1d\n" +
 	"\n" +
-	"expires_at\x18\x06 \x01(\x03R\texpiresAt\"\xba\x03\n" +
+	"expires_at\x18\x06 \x01(\x03R\texpiresAt\x12\x16\n" +
+	"\x06schema\x18\a \x01(\rR\x06schema\"\xba\x03\n" +
 	"\aOutcome\x12<\n" +
 	"\bdecision\x18\x01 \x01(\x0e2 .writ.record.v1.Outcome.DecisionR\bdecision\x12\x12\n" +
 	"\x04code\x18\x02 \x01(\rR\x04code\x12\x16\n" +
@@ -6640,7 +6726,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"\x06PARKED\x10\x01\x12\n" +
 	"\n" +
-	"\x06PAUSED\x10\x02\"\xa4\b\n" +
+	"\x06PAUSED\x10\x02\"\xd9\b\n" +
 	"\x05Timer\x12\x10\n" +
 	"\x03set\x18\x01 \x01(\x04R\x03set\x12\x10\n" +
 	"\x03due\x18\x02 \x01(\x03R\x03due\x12\x12\n" +
@@ -6667,7 +6753,9 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x04saga\x18. \x01(\v2\x14.writ.record.v1.SagaR\x04saga\x121\n" +
 	"\arequest\x18/ \x01(\v2\x17.writ.record.v1.RequestR\arequest\x12.\n" +
 	"\x05claim\x180 \x01(\v2\x18.writ.record.v1.KeyClaimR\x05claim\x12!\n" +
-	"\fdoubted_undo\x181 \x01(\bR\vdoubtedUndo\x12\x14\n" +
+	"\fdoubted_undo\x181 \x01(\bR\vdoubtedUndo\x12\x16\n" +
+	"\x06offset\x182 \x01(\x11R\x06offset\x12\x1b\n" +
+	"\toffset_at\x183 \x01(\x03R\boffsetAt\x12\x14\n" +
 	"\x05chain\x18< \x01(\x04R\x05chain\x1a`\n" +
 	"\bCalendar\x12\x12\n" +
 	"\x04cron\x18\x01 \x01(\tR\x04cron\x12\x16\n" +
@@ -6925,7 +7013,7 @@ func file_writ_record_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_record_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
+var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
 var file_writ_record_v1_record_proto_goTypes = []any{
 	(Bucket)(0),             // 0: writ.record.v1.Bucket
 	(Row_Salvaged)(0),       // 1: writ.record.v1.Row.Salvaged
@@ -6943,60 +7031,61 @@ var file_writ_record_v1_record_proto_goTypes = []any{
 	(*Payload)(nil),         // 13: writ.record.v1.Payload
 	(*EventId)(nil),         // 14: writ.record.v1.EventId
 	(*Row)(nil),             // 15: writ.record.v1.Row
-	(*DirectAttempt)(nil),   // 16: writ.record.v1.DirectAttempt
-	(*DirectResult)(nil),    // 17: writ.record.v1.DirectResult
-	(*Request)(nil),         // 18: writ.record.v1.Request
-	(*SagaControl)(nil),     // 19: writ.record.v1.SagaControl
-	(*KeyClaim)(nil),        // 20: writ.record.v1.KeyClaim
-	(*Entry)(nil),           // 21: writ.record.v1.Entry
-	(*Record)(nil),          // 22: writ.record.v1.Record
-	(*TermStart)(nil),       // 23: writ.record.v1.TermStart
-	(*Checkpoint)(nil),      // 24: writ.record.v1.Checkpoint
-	(*Seal)(nil),            // 25: writ.record.v1.Seal
-	(*Note)(nil),            // 26: writ.record.v1.Note
-	(*Mutation)(nil),        // 27: writ.record.v1.Mutation
-	(*Indexed)(nil),         // 28: writ.record.v1.Indexed
-	(*IndexValue)(nil),      // 29: writ.record.v1.IndexValue
-	(*Reindex)(nil),         // 30: writ.record.v1.Reindex
-	(*Purge)(nil),           // 31: writ.record.v1.Purge
-	(*FinishedTimer)(nil),   // 32: writ.record.v1.FinishedTimer
-	(*IdleLane)(nil),        // 33: writ.record.v1.IdleLane
-	(*Commit)(nil),          // 34: writ.record.v1.Commit
-	(*Key)(nil),             // 35: writ.record.v1.Key
-	(*Outcome)(nil),         // 36: writ.record.v1.Outcome
-	(*Emitted)(nil),         // 37: writ.record.v1.Emitted
-	(*AppliedMark)(nil),     // 38: writ.record.v1.AppliedMark
-	(*LaneUpdate)(nil),      // 39: writ.record.v1.LaneUpdate
-	(*Attempt)(nil),         // 40: writ.record.v1.Attempt
-	(*Park)(nil),            // 41: writ.record.v1.Park
-	(*Pause)(nil),           // 42: writ.record.v1.Pause
-	(*Expire)(nil),          // 43: writ.record.v1.Expire
-	(*EntityRecord)(nil),    // 44: writ.record.v1.EntityRecord
-	(*KeyRecord)(nil),       // 45: writ.record.v1.KeyRecord
-	(*Applied)(nil),         // 46: writ.record.v1.Applied
-	(*Lane)(nil),            // 47: writ.record.v1.Lane
-	(*Timer)(nil),           // 48: writ.record.v1.Timer
-	(*DeferredReply)(nil),   // 49: writ.record.v1.DeferredReply
-	(*Awaited)(nil),         // 50: writ.record.v1.Awaited
-	(*Saga)(nil),            // 51: writ.record.v1.Saga
-	(*DroppedSteps)(nil),    // 52: writ.record.v1.DroppedSteps
-	(*SagaStep)(nil),        // 53: writ.record.v1.SagaStep
-	(*SagaRequest)(nil),     // 54: writ.record.v1.SagaRequest
-	(*SagaCall)(nil),        // 55: writ.record.v1.SagaCall
-	(*SagaSignal)(nil),      // 56: writ.record.v1.SagaSignal
-	(*Refusal)(nil),         // 57: writ.record.v1.Refusal
-	(*ShardMeta)(nil),       // 58: writ.record.v1.ShardMeta
-	(*KeyHorizon)(nil),      // 59: writ.record.v1.KeyHorizon
-	(*Counters)(nil),        // 60: writ.record.v1.Counters
-	(*Generation)(nil),      // 61: writ.record.v1.Generation
-	(*KindStats)(nil),       // 62: writ.record.v1.KindStats
-	(*Seal_Child)(nil),      // 63: writ.record.v1.Seal.Child
-	(*Timer_Calendar)(nil),  // 64: writ.record.v1.Timer.Calendar
-	nil,                     // 65: writ.record.v1.Refusal.DetailsEntry
-	(*KindStats_Index)(nil), // 66: writ.record.v1.KindStats.Index
-	(*v1.Call)(nil),         // 67: writ.sink.v1.Call
-	(*v1.Answer)(nil),       // 68: writ.sink.v1.Answer
-	(v1.Call_State)(0),      // 69: writ.sink.v1.Call.State
+	(*Zeros)(nil),           // 16: writ.record.v1.Zeros
+	(*DirectAttempt)(nil),   // 17: writ.record.v1.DirectAttempt
+	(*DirectResult)(nil),    // 18: writ.record.v1.DirectResult
+	(*Request)(nil),         // 19: writ.record.v1.Request
+	(*SagaControl)(nil),     // 20: writ.record.v1.SagaControl
+	(*KeyClaim)(nil),        // 21: writ.record.v1.KeyClaim
+	(*Entry)(nil),           // 22: writ.record.v1.Entry
+	(*Record)(nil),          // 23: writ.record.v1.Record
+	(*TermStart)(nil),       // 24: writ.record.v1.TermStart
+	(*Checkpoint)(nil),      // 25: writ.record.v1.Checkpoint
+	(*Seal)(nil),            // 26: writ.record.v1.Seal
+	(*Note)(nil),            // 27: writ.record.v1.Note
+	(*Mutation)(nil),        // 28: writ.record.v1.Mutation
+	(*Indexed)(nil),         // 29: writ.record.v1.Indexed
+	(*IndexValue)(nil),      // 30: writ.record.v1.IndexValue
+	(*Reindex)(nil),         // 31: writ.record.v1.Reindex
+	(*Purge)(nil),           // 32: writ.record.v1.Purge
+	(*FinishedTimer)(nil),   // 33: writ.record.v1.FinishedTimer
+	(*IdleLane)(nil),        // 34: writ.record.v1.IdleLane
+	(*Commit)(nil),          // 35: writ.record.v1.Commit
+	(*Key)(nil),             // 36: writ.record.v1.Key
+	(*Outcome)(nil),         // 37: writ.record.v1.Outcome
+	(*Emitted)(nil),         // 38: writ.record.v1.Emitted
+	(*AppliedMark)(nil),     // 39: writ.record.v1.AppliedMark
+	(*LaneUpdate)(nil),      // 40: writ.record.v1.LaneUpdate
+	(*Attempt)(nil),         // 41: writ.record.v1.Attempt
+	(*Park)(nil),            // 42: writ.record.v1.Park
+	(*Pause)(nil),           // 43: writ.record.v1.Pause
+	(*Expire)(nil),          // 44: writ.record.v1.Expire
+	(*EntityRecord)(nil),    // 45: writ.record.v1.EntityRecord
+	(*KeyRecord)(nil),       // 46: writ.record.v1.KeyRecord
+	(*Applied)(nil),         // 47: writ.record.v1.Applied
+	(*Lane)(nil),            // 48: writ.record.v1.Lane
+	(*Timer)(nil),           // 49: writ.record.v1.Timer
+	(*DeferredReply)(nil),   // 50: writ.record.v1.DeferredReply
+	(*Awaited)(nil),         // 51: writ.record.v1.Awaited
+	(*Saga)(nil),            // 52: writ.record.v1.Saga
+	(*DroppedSteps)(nil),    // 53: writ.record.v1.DroppedSteps
+	(*SagaStep)(nil),        // 54: writ.record.v1.SagaStep
+	(*SagaRequest)(nil),     // 55: writ.record.v1.SagaRequest
+	(*SagaCall)(nil),        // 56: writ.record.v1.SagaCall
+	(*SagaSignal)(nil),      // 57: writ.record.v1.SagaSignal
+	(*Refusal)(nil),         // 58: writ.record.v1.Refusal
+	(*ShardMeta)(nil),       // 59: writ.record.v1.ShardMeta
+	(*KeyHorizon)(nil),      // 60: writ.record.v1.KeyHorizon
+	(*Counters)(nil),        // 61: writ.record.v1.Counters
+	(*Generation)(nil),      // 62: writ.record.v1.Generation
+	(*KindStats)(nil),       // 63: writ.record.v1.KindStats
+	(*Seal_Child)(nil),      // 64: writ.record.v1.Seal.Child
+	(*Timer_Calendar)(nil),  // 65: writ.record.v1.Timer.Calendar
+	nil,                     // 66: writ.record.v1.Refusal.DetailsEntry
+	(*KindStats_Index)(nil), // 67: writ.record.v1.KindStats.Index
+	(*v1.Call)(nil),         // 68: writ.sink.v1.Call
+	(*v1.Answer)(nil),       // 69: writ.sink.v1.Answer
+	(v1.Call_State)(0),      // 70: writ.sink.v1.Call.State
 }
 var file_writ_record_v1_record_proto_depIdxs = []int32{
 	12,  // 0: writ.record.v1.EventId.source:type_name -> writ.record.v1.Ref
@@ -7005,112 +7094,113 @@ var file_writ_record_v1_record_proto_depIdxs = []int32{
 	13,  // 3: writ.record.v1.Row.event:type_name -> writ.record.v1.Payload
 	14,  // 4: writ.record.v1.Row.parent:type_name -> writ.record.v1.EventId
 	1,   // 5: writ.record.v1.Row.salvaged:type_name -> writ.record.v1.Row.Salvaged
-	18,  // 6: writ.record.v1.Row.request:type_name -> writ.record.v1.Request
-	18,  // 7: writ.record.v1.Row.answers:type_name -> writ.record.v1.Request
-	16,  // 8: writ.record.v1.Row.direct:type_name -> writ.record.v1.DirectAttempt
-	50,  // 9: writ.record.v1.Row.awaited:type_name -> writ.record.v1.Awaited
-	67,  // 10: writ.record.v1.DirectAttempt.call:type_name -> writ.sink.v1.Call
-	68,  // 11: writ.record.v1.DirectAttempt.answer:type_name -> writ.sink.v1.Answer
-	12,  // 12: writ.record.v1.DirectResult.destination:type_name -> writ.record.v1.Ref
-	15,  // 13: writ.record.v1.DirectResult.row:type_name -> writ.record.v1.Row
-	69,  // 14: writ.record.v1.DirectResult.ended:type_name -> writ.sink.v1.Call.State
-	13,  // 15: writ.record.v1.Request.skipped:type_name -> writ.record.v1.Payload
-	19,  // 16: writ.record.v1.Request.control:type_name -> writ.record.v1.SagaControl
-	2,   // 17: writ.record.v1.Request.withdrawal:type_name -> writ.record.v1.Request.Withdrawal
-	3,   // 18: writ.record.v1.SagaControl.action:type_name -> writ.record.v1.SagaControl.Action
-	9,   // 19: writ.record.v1.KeyClaim.state:type_name -> writ.record.v1.Saga.State
-	22,  // 20: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
-	23,  // 21: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
-	34,  // 22: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
-	39,  // 23: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
-	43,  // 24: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
-	24,  // 25: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
-	30,  // 26: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
-	31,  // 27: writ.record.v1.Record.purge:type_name -> writ.record.v1.Purge
-	25,  // 28: writ.record.v1.Record.seal:type_name -> writ.record.v1.Seal
-	26,  // 29: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
-	63,  // 30: writ.record.v1.Seal.children:type_name -> writ.record.v1.Seal.Child
-	0,   // 31: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
-	12,  // 32: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
-	13,  // 33: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
-	29,  // 34: writ.record.v1.Indexed.values:type_name -> writ.record.v1.IndexValue
-	12,  // 35: writ.record.v1.Reindex.entity:type_name -> writ.record.v1.Ref
-	4,   // 36: writ.record.v1.Purge.step:type_name -> writ.record.v1.Purge.Step
-	12,  // 37: writ.record.v1.Purge.entity:type_name -> writ.record.v1.Ref
-	12,  // 38: writ.record.v1.Purge.other:type_name -> writ.record.v1.Ref
-	33,  // 39: writ.record.v1.Purge.lanes:type_name -> writ.record.v1.IdleLane
-	32,  // 40: writ.record.v1.Purge.finished:type_name -> writ.record.v1.FinishedTimer
-	12,  // 41: writ.record.v1.IdleLane.source:type_name -> writ.record.v1.Ref
-	12,  // 42: writ.record.v1.IdleLane.destination:type_name -> writ.record.v1.Ref
-	12,  // 43: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
-	27,  // 44: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
-	35,  // 45: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
-	36,  // 46: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
-	15,  // 47: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
-	38,  // 48: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
-	17,  // 49: writ.record.v1.Commit.direct:type_name -> writ.record.v1.DirectResult
-	45,  // 50: writ.record.v1.Commit.completed:type_name -> writ.record.v1.KeyRecord
-	5,   // 51: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
-	13,  // 52: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
-	37,  // 53: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
-	12,  // 54: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
-	12,  // 55: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
-	12,  // 56: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
-	40,  // 57: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
-	41,  // 58: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
-	42,  // 59: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
-	6,   // 60: writ.record.v1.Park.code:type_name -> writ.record.v1.Park.Code
-	13,  // 61: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
-	35,  // 62: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
-	36,  // 63: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
-	7,   // 64: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
-	6,   // 65: writ.record.v1.Lane.park_code:type_name -> writ.record.v1.Park.Code
-	13,  // 66: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
-	12,  // 67: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
-	8,   // 68: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
-	64,  // 69: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
-	49,  // 70: writ.record.v1.Timer.reply:type_name -> writ.record.v1.DeferredReply
-	50,  // 71: writ.record.v1.Timer.awaited:type_name -> writ.record.v1.Awaited
-	51,  // 72: writ.record.v1.Timer.saga:type_name -> writ.record.v1.Saga
-	18,  // 73: writ.record.v1.Timer.request:type_name -> writ.record.v1.Request
-	20,  // 74: writ.record.v1.Timer.claim:type_name -> writ.record.v1.KeyClaim
-	35,  // 75: writ.record.v1.DeferredReply.key:type_name -> writ.record.v1.Key
-	36,  // 76: writ.record.v1.DeferredReply.outcome:type_name -> writ.record.v1.Outcome
-	13,  // 77: writ.record.v1.DeferredReply.carrier:type_name -> writ.record.v1.Payload
-	12,  // 78: writ.record.v1.DeferredReply.carried_from:type_name -> writ.record.v1.Ref
-	15,  // 79: writ.record.v1.DeferredReply.requested_by:type_name -> writ.record.v1.Row
-	9,   // 80: writ.record.v1.Saga.state:type_name -> writ.record.v1.Saga.State
-	53,  // 81: writ.record.v1.Saga.steps:type_name -> writ.record.v1.SagaStep
-	57,  // 82: writ.record.v1.Saga.failure:type_name -> writ.record.v1.Refusal
-	56,  // 83: writ.record.v1.Saga.signals:type_name -> writ.record.v1.SagaSignal
-	57,  // 84: writ.record.v1.Saga.abandoning:type_name -> writ.record.v1.Refusal
-	52,  // 85: writ.record.v1.Saga.dropped:type_name -> writ.record.v1.DroppedSteps
-	1,   // 86: writ.record.v1.Saga.salvaged:type_name -> writ.record.v1.Row.Salvaged
-	50,  // 87: writ.record.v1.Saga.awaited:type_name -> writ.record.v1.Awaited
-	15,  // 88: writ.record.v1.Saga.requested_by:type_name -> writ.record.v1.Row
-	15,  // 89: writ.record.v1.Saga.undone_by:type_name -> writ.record.v1.Row
-	15,  // 90: writ.record.v1.Saga.asked_by:type_name -> writ.record.v1.Row
-	10,  // 91: writ.record.v1.SagaStep.action:type_name -> writ.record.v1.SagaStep.Action
-	54,  // 92: writ.record.v1.SagaStep.requests:type_name -> writ.record.v1.SagaRequest
-	56,  // 93: writ.record.v1.SagaStep.signal:type_name -> writ.record.v1.SagaSignal
-	57,  // 94: writ.record.v1.SagaStep.refusal:type_name -> writ.record.v1.Refusal
-	55,  // 95: writ.record.v1.SagaRequest.call:type_name -> writ.record.v1.SagaCall
-	55,  // 96: writ.record.v1.SagaRequest.undo:type_name -> writ.record.v1.SagaCall
-	11,  // 97: writ.record.v1.SagaCall.state:type_name -> writ.record.v1.SagaCall.State
-	13,  // 98: writ.record.v1.SagaCall.message:type_name -> writ.record.v1.Payload
-	13,  // 99: writ.record.v1.SagaCall.reply:type_name -> writ.record.v1.Payload
-	57,  // 100: writ.record.v1.SagaCall.refusal:type_name -> writ.record.v1.Refusal
-	13,  // 101: writ.record.v1.SagaSignal.message:type_name -> writ.record.v1.Payload
-	65,  // 102: writ.record.v1.Refusal.details:type_name -> writ.record.v1.Refusal.DetailsEntry
-	60,  // 103: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
-	25,  // 104: writ.record.v1.ShardMeta.seal:type_name -> writ.record.v1.Seal
-	59,  // 105: writ.record.v1.ShardMeta.key_horizons:type_name -> writ.record.v1.KeyHorizon
-	66,  // 106: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
-	107, // [107:107] is the sub-list for method output_type
-	107, // [107:107] is the sub-list for method input_type
-	107, // [107:107] is the sub-list for extension type_name
-	107, // [107:107] is the sub-list for extension extendee
-	0,   // [0:107] is the sub-list for field type_name
+	19,  // 6: writ.record.v1.Row.request:type_name -> writ.record.v1.Request
+	19,  // 7: writ.record.v1.Row.answers:type_name -> writ.record.v1.Request
+	17,  // 8: writ.record.v1.Row.direct:type_name -> writ.record.v1.DirectAttempt
+	16,  // 9: writ.record.v1.Row.zeros:type_name -> writ.record.v1.Zeros
+	51,  // 10: writ.record.v1.Row.awaited:type_name -> writ.record.v1.Awaited
+	68,  // 11: writ.record.v1.DirectAttempt.call:type_name -> writ.sink.v1.Call
+	69,  // 12: writ.record.v1.DirectAttempt.answer:type_name -> writ.sink.v1.Answer
+	12,  // 13: writ.record.v1.DirectResult.destination:type_name -> writ.record.v1.Ref
+	15,  // 14: writ.record.v1.DirectResult.row:type_name -> writ.record.v1.Row
+	70,  // 15: writ.record.v1.DirectResult.ended:type_name -> writ.sink.v1.Call.State
+	13,  // 16: writ.record.v1.Request.skipped:type_name -> writ.record.v1.Payload
+	20,  // 17: writ.record.v1.Request.control:type_name -> writ.record.v1.SagaControl
+	2,   // 18: writ.record.v1.Request.withdrawal:type_name -> writ.record.v1.Request.Withdrawal
+	3,   // 19: writ.record.v1.SagaControl.action:type_name -> writ.record.v1.SagaControl.Action
+	9,   // 20: writ.record.v1.KeyClaim.state:type_name -> writ.record.v1.Saga.State
+	23,  // 21: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
+	24,  // 22: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
+	35,  // 23: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
+	40,  // 24: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
+	44,  // 25: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
+	25,  // 26: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
+	31,  // 27: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
+	32,  // 28: writ.record.v1.Record.purge:type_name -> writ.record.v1.Purge
+	26,  // 29: writ.record.v1.Record.seal:type_name -> writ.record.v1.Seal
+	27,  // 30: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
+	64,  // 31: writ.record.v1.Seal.children:type_name -> writ.record.v1.Seal.Child
+	0,   // 32: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
+	12,  // 33: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
+	13,  // 34: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
+	30,  // 35: writ.record.v1.Indexed.values:type_name -> writ.record.v1.IndexValue
+	12,  // 36: writ.record.v1.Reindex.entity:type_name -> writ.record.v1.Ref
+	4,   // 37: writ.record.v1.Purge.step:type_name -> writ.record.v1.Purge.Step
+	12,  // 38: writ.record.v1.Purge.entity:type_name -> writ.record.v1.Ref
+	12,  // 39: writ.record.v1.Purge.other:type_name -> writ.record.v1.Ref
+	34,  // 40: writ.record.v1.Purge.lanes:type_name -> writ.record.v1.IdleLane
+	33,  // 41: writ.record.v1.Purge.finished:type_name -> writ.record.v1.FinishedTimer
+	12,  // 42: writ.record.v1.IdleLane.source:type_name -> writ.record.v1.Ref
+	12,  // 43: writ.record.v1.IdleLane.destination:type_name -> writ.record.v1.Ref
+	12,  // 44: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
+	28,  // 45: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
+	36,  // 46: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
+	37,  // 47: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
+	15,  // 48: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
+	39,  // 49: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
+	18,  // 50: writ.record.v1.Commit.direct:type_name -> writ.record.v1.DirectResult
+	46,  // 51: writ.record.v1.Commit.completed:type_name -> writ.record.v1.KeyRecord
+	5,   // 52: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
+	13,  // 53: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
+	38,  // 54: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
+	12,  // 55: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
+	12,  // 56: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
+	12,  // 57: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
+	41,  // 58: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
+	42,  // 59: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
+	43,  // 60: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
+	6,   // 61: writ.record.v1.Park.code:type_name -> writ.record.v1.Park.Code
+	13,  // 62: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
+	36,  // 63: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
+	37,  // 64: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
+	7,   // 65: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
+	6,   // 66: writ.record.v1.Lane.park_code:type_name -> writ.record.v1.Park.Code
+	13,  // 67: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
+	12,  // 68: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
+	8,   // 69: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
+	65,  // 70: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
+	50,  // 71: writ.record.v1.Timer.reply:type_name -> writ.record.v1.DeferredReply
+	51,  // 72: writ.record.v1.Timer.awaited:type_name -> writ.record.v1.Awaited
+	52,  // 73: writ.record.v1.Timer.saga:type_name -> writ.record.v1.Saga
+	19,  // 74: writ.record.v1.Timer.request:type_name -> writ.record.v1.Request
+	21,  // 75: writ.record.v1.Timer.claim:type_name -> writ.record.v1.KeyClaim
+	36,  // 76: writ.record.v1.DeferredReply.key:type_name -> writ.record.v1.Key
+	37,  // 77: writ.record.v1.DeferredReply.outcome:type_name -> writ.record.v1.Outcome
+	13,  // 78: writ.record.v1.DeferredReply.carrier:type_name -> writ.record.v1.Payload
+	12,  // 79: writ.record.v1.DeferredReply.carried_from:type_name -> writ.record.v1.Ref
+	15,  // 80: writ.record.v1.DeferredReply.requested_by:type_name -> writ.record.v1.Row
+	9,   // 81: writ.record.v1.Saga.state:type_name -> writ.record.v1.Saga.State
+	54,  // 82: writ.record.v1.Saga.steps:type_name -> writ.record.v1.SagaStep
+	58,  // 83: writ.record.v1.Saga.failure:type_name -> writ.record.v1.Refusal
+	57,  // 84: writ.record.v1.Saga.signals:type_name -> writ.record.v1.SagaSignal
+	58,  // 85: writ.record.v1.Saga.abandoning:type_name -> writ.record.v1.Refusal
+	53,  // 86: writ.record.v1.Saga.dropped:type_name -> writ.record.v1.DroppedSteps
+	1,   // 87: writ.record.v1.Saga.salvaged:type_name -> writ.record.v1.Row.Salvaged
+	51,  // 88: writ.record.v1.Saga.awaited:type_name -> writ.record.v1.Awaited
+	15,  // 89: writ.record.v1.Saga.requested_by:type_name -> writ.record.v1.Row
+	15,  // 90: writ.record.v1.Saga.undone_by:type_name -> writ.record.v1.Row
+	15,  // 91: writ.record.v1.Saga.asked_by:type_name -> writ.record.v1.Row
+	10,  // 92: writ.record.v1.SagaStep.action:type_name -> writ.record.v1.SagaStep.Action
+	55,  // 93: writ.record.v1.SagaStep.requests:type_name -> writ.record.v1.SagaRequest
+	57,  // 94: writ.record.v1.SagaStep.signal:type_name -> writ.record.v1.SagaSignal
+	58,  // 95: writ.record.v1.SagaStep.refusal:type_name -> writ.record.v1.Refusal
+	56,  // 96: writ.record.v1.SagaRequest.call:type_name -> writ.record.v1.SagaCall
+	56,  // 97: writ.record.v1.SagaRequest.undo:type_name -> writ.record.v1.SagaCall
+	11,  // 98: writ.record.v1.SagaCall.state:type_name -> writ.record.v1.SagaCall.State
+	13,  // 99: writ.record.v1.SagaCall.message:type_name -> writ.record.v1.Payload
+	13,  // 100: writ.record.v1.SagaCall.reply:type_name -> writ.record.v1.Payload
+	58,  // 101: writ.record.v1.SagaCall.refusal:type_name -> writ.record.v1.Refusal
+	13,  // 102: writ.record.v1.SagaSignal.message:type_name -> writ.record.v1.Payload
+	66,  // 103: writ.record.v1.Refusal.details:type_name -> writ.record.v1.Refusal.DetailsEntry
+	61,  // 104: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
+	26,  // 105: writ.record.v1.ShardMeta.seal:type_name -> writ.record.v1.Seal
+	60,  // 106: writ.record.v1.ShardMeta.key_horizons:type_name -> writ.record.v1.KeyHorizon
+	67,  // 107: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
+	108, // [108:108] is the sub-list for method output_type
+	108, // [108:108] is the sub-list for method input_type
+	108, // [108:108] is the sub-list for extension type_name
+	108, // [108:108] is the sub-list for extension extendee
+	0,   // [0:108] is the sub-list for field type_name
 }
 
 func init() { file_writ_record_v1_record_proto_init() }
@@ -7118,8 +7208,8 @@ func file_writ_record_v1_record_proto_init() {
 	if File_writ_record_v1_record_proto != nil {
 		return
 	}
-	file_writ_record_v1_record_proto_msgTypes[8].OneofWrappers = []any{}
-	file_writ_record_v1_record_proto_msgTypes[10].OneofWrappers = []any{
+	file_writ_record_v1_record_proto_msgTypes[9].OneofWrappers = []any{}
+	file_writ_record_v1_record_proto_msgTypes[11].OneofWrappers = []any{
 		(*Record_TermStart)(nil),
 		(*Record_Commit)(nil),
 		(*Record_Lane)(nil),
@@ -7130,7 +7220,7 @@ func file_writ_record_v1_record_proto_init() {
 		(*Record_Seal)(nil),
 		(*Record_Note)(nil),
 	}
-	file_writ_record_v1_record_proto_msgTypes[27].OneofWrappers = []any{
+	file_writ_record_v1_record_proto_msgTypes[28].OneofWrappers = []any{
 		(*LaneUpdate_Confirm)(nil),
 		(*LaneUpdate_Attempt)(nil),
 		(*LaneUpdate_Park)(nil),
@@ -7138,14 +7228,14 @@ func file_writ_record_v1_record_proto_init() {
 		(*LaneUpdate_Skip)(nil),
 		(*LaneUpdate_Pause)(nil),
 	}
-	file_writ_record_v1_record_proto_msgTypes[36].OneofWrappers = []any{}
+	file_writ_record_v1_record_proto_msgTypes[37].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_record_v1_record_proto_rawDesc), len(file_writ_record_v1_record_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   55,
+			NumMessages:   56,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -102,8 +102,11 @@ type Field struct {
 	Required bool `protobuf:"varint,4,opt,name=required,proto3" json:"required,omitempty"`
 	// The field reads as its default or zero if it is unset, although it is optional or a message.
 	DefaultIfUnset bool `protobuf:"varint,5,opt,name=default_if_unset,json=defaultIfUnset,proto3" json:"default_if_unset,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// A command or query in JSON must give the field, even if it is zero. So must a receiver's reply, if the field is an
+	// enum. Binary messages are not affected, because they omit zeros.
+	Given         bool `protobuf:"varint,6,opt,name=given,proto3" json:"given,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Field) Reset() {
@@ -167,6 +170,13 @@ func (x *Field) GetRequired() bool {
 func (x *Field) GetDefaultIfUnset() bool {
 	if x != nil {
 		return x.DefaultIfUnset
+	}
+	return false
+}
+
+func (x *Field) GetGiven() bool {
+	if x != nil {
+		return x.Given
 	}
 	return false
 }
@@ -274,13 +284,14 @@ var File_writ_schema_v1_options_proto protoreflect.FileDescriptor
 
 const file_writ_schema_v1_options_proto_rawDesc = "" +
 	"\n" +
-	"\x1cwrit/schema/v1/options.proto\x12\x0ewrit.schema.v1\x1a google/protobuf/descriptor.proto\"\xc3\x01\n" +
+	"\x1cwrit/schema/v1/options.proto\x12\x0ewrit.schema.v1\x1a google/protobuf/descriptor.proto\"\xd9\x01\n" +
 	"\x05Field\x12(\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x14.writ.schema.v1.TypeR\x04type\x120\n" +
 	"\amembers\x18\x02 \x03(\v2\x16.writ.schema.v1.MemberR\amembers\x12\x18\n" +
 	"\adefault\x18\x03 \x01(\tR\adefault\x12\x1a\n" +
 	"\brequired\x18\x04 \x01(\bR\brequired\x12(\n" +
-	"\x10default_if_unset\x18\x05 \x01(\bR\x0edefaultIfUnset\"a\n" +
+	"\x10default_if_unset\x18\x05 \x01(\bR\x0edefaultIfUnset\x12\x14\n" +
+	"\x05given\x18\x06 \x01(\bR\x05given\"a\n" +
 	"\x06Member\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\tR\x05value\x12!\n" +
 	"\fformer_names\x18\x02 \x03(\tR\vformerNames\x12\x1e\n" +

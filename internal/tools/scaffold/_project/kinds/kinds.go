@@ -52,7 +52,6 @@ func guest() entity.Definer {
 	k := Guests.Kind(entity.PurgeDeleted())
 	// Handlers do no I/O. To call another system, add a sink, and list its function in worker/main.go.
 	// The function sends its request with worker.SendHTTP.
-	// Give the sink the setting "plain_decimals": true, so that it sends no exponents.
 	Booked.On(k, func(_ *entity.Context, g *ticketsv1.Guest, e *ticketsv1.Booked) error {
 		g.Tickets += int64(e.Seats)
 		return nil

@@ -11,7 +11,6 @@ import (
 // Explore runs the story again and again, each time with a crash at another point.
 func TestNoSeatIsSoldTwice(t *testing.T) {
 	entitytest.Explore(t, All, func(t *testing.T, w *entitytest.World) {
-		w.Strict() // also fail if a timer's command is rejected
 		cl := w.Client()
 		entitytest.Call(t, cl, Offer, "hamlet", &ticketsv1.Offer{Seats: 3})
 		entitytest.Call(t, cl, Book, "hamlet", &ticketsv1.Book{Guest: "alice", Seats: 2})

@@ -12,6 +12,5 @@ func main() {
 		Name:      "tickets.v1",
 		Kinds:     kinds.All(),
 		Functions: []worker.SinkFunction{}, // add each with worker.Function(sink, function)
-		Strict:    true,
 	})
 }

@@ -1,0 +1,79 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	"writ/actors/account"
+	"writ/cmd/node/nodetest"
+	"writ/test/helpers/virtual"
+)
+
+// refundsManifest returns an app whose kind sends the message Refund to a sink. Its source's route sets only the charge.
+func refundsManifest(fields string, full bool) string {
+	source := `syntax = "proto3"; package refunds; import "writ/schema/v1/options.proto"; message Refund { string charge = 1; ` + fields + ` }`
+	route := `{"id": "/id", "fields": {"charge": "/charge"}}`
+	line, _ := json.Marshal(map[string]any{ // texts always encode
+		"app": "refunds", "protos": map[string]string{"r.proto": source}, "full_requests": full,
+		"kinds": []any{map[string]any{
+			"name": "refund", "state": "refunds.Refund",
+			"commands": []any{map[string]any{"message": "refunds.Refund", "routes": []any{map[string]string{"source": "bank", "type": "*", "route": route}}}},
+			"sinks":    []any{map[string]string{"name": "vendor", "request": "refunds.Refund"}},
+		}},
+	})
+	return string(line) + "\n"
+}
+
+func TestDeployListsWhatVendorsAndRoutesWouldMiss(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		r := &callRig{t: t, Cluster: nodetest.Start(t, 1, account.Kinds, withAPI)}
+		const fields = `int64 amount = 2; optional bool capture = 3; string fee = 4 [(writ.schema.v1.field).type = DECIMAL];`
+		deploy := func(fields string, full bool) string {
+			return "deploy --min-workers 0 --file " + r.file(refundsManifest(fields, full))
+		}
+		r.writ(deploy(fields, false), "exit 0")
+		r.writ(deploy(fields, true), "exit 1", "include amount, charge even if zero", "no exponent in fee", "--force")
+		r.writ(deploy(fields, true)+" --force", "exit 0")
+		r.writ(deploy(fields+"bool urgent = 5;", true), "exit 0")
+		given := strings.Replace(fields, "amount = 2", "amount = 2 [(writ.schema.v1.field).given = true]", 1)
+		r.writ(deploy(given+"bool urgent = 5;", true), "exit 1", "will refuse every record", "amount: is required")
+	})
+}
+
+func TestRequestsHaveTheirZeros(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		r, bodies := newCallRig(t, 1, nil), make(chan string, 2)
+		server := virtual.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+			body, _ := io.ReadAll(req.Body) // the test compares it
+			bodies <- req.URL.Path + " " + string(body)
+			fmt.Fprint(w, "{}")
+		}))
+		t.Cleanup(server.Close)
+		r.DefineSinks(credentialsOf(t).Sinks(t, fmt.Sprintf(`{"vendor": {"http": {"url": "%s/vendor", "key_window": "1h"}},
+			"copy": {"subscribe": {"buyer": ["*"]}, "http": {"url": "%[1]s/copy", "key_window": "1h"}}}`, server.URL)))
+		r.writ(`submit --kind buyer --id a --key k --command Deposit --data {"currency":"EUR"}`, "exit 0")
+		got := map[string]bool{<-bodies: true, <-bodies: true}
+		if !got[`/vendor {"amount_minor":"0","currency":"EUR","reference":""}`] || !got[`/copy {"currency":"EUR"}`] {
+			t.Errorf("the receivers got %v", got)
+		}
+	})
+}
+
+func TestMalformedCommandIsNoReplay(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		r := &callRig{t: t, Cluster: nodetest.Start(t, 1, account.Kinds, withAPI)}
+		file := func(fields string) string {
+			return r.file(`{"kind": "account", "id": "a", "key": "wage", "issued_at": "2000-01-01T00:00:00Z", ` +
+				`"command": {"@type": "writ.account.v1.Deposit", "currency": "EUR", ` + fields + "}}\n")
+		}
+		r.writ("submit --file "+file(`"amount_minor": 500`), "exit 0", "executed 1")
+		r.writ("submit --file "+file(`"amount_minor": 700, "note": "February"`), "exit 1", `unknown field "note"`)
+		r.writ("submit --check --file "+file(`"amount_minor": "7.00"`), "exit 1", "whole number")
+		r.writ(`submit --kind account --id a --key wage --command Deposit --data {"note":"February"}`, "exit 1", `unknown field "note"`)
+		r.writ("submit --file "+file(`"amount_minor": 500`), "exit 0", "replayed 1")
+	})
+}

@@ -1,0 +1,41 @@
+package apps
+
+import (
+	"slices"
+
+	"writ/actors/entity"
+	"writ/internal/base/entityext"
+	"writ/internal/kinds/apps/manifest"
+	"writ/internal/kinds/schema"
+	appv1 "writ/proto/writ/app/v1"
+)
+
+// changedRequests reports the requests to sinks whose bodies change if the version, whose kinds the registry has, replaces
+// an earlier one. A receiver may take a zero that it did not get before as an order to clear its field.
+func (v *Version) changedRequests(was *Version, registry *entity.Registry) []schema.Change {
+	full := v.Manifest.GetFullRequests()
+	if full == was.Manifest.GetFullRequests() {
+		return nil
+	}
+	changes := schema.FullRequests(registry, v.Name, func(kind string, r entityext.SinkRequest) bool {
+		same := func(s *appv1.Sink) bool { return s.GetName() == r.Sink && s.GetRequest() == r.Type }
+		isFunction := slices.Contains(v.Functions, manifest.Function{Kind: kind, Sink: r.Sink, Request: r.Type})
+		return isFunction || !slices.ContainsFunc(was.Kind(kind).GetSinks(), same)
+	})
+	for _, to := range v.Manifest.GetEmitsTo() {
+		if registry.Kind(to) == nil && slices.Contains(was.Manifest.GetEmitsTo(), to) {
+			changes = append(changes, schema.Change{Subject: "app " + v.Name, Text: "if " + to + " in its emits_to is a sink, new requests to it include their zeros and empty texts"})
+		}
+	}
+	switch {
+	case len(changes) == 0:
+	case full:
+		for i := range changes {
+			changes[i].Breaks = true
+			changes[i].Text += "; make a field optional if the receiver must not get it, and then deploy with --force"
+		}
+	default:
+		return []schema.Change{{Subject: "app " + v.Name, Text: "its library is from before format 12, so new requests to sinks lack their zeros again"}}
+	}
+	return changes
+}
