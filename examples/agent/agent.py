@@ -62,7 +62,7 @@ class Text:
     text: Annotated[str, 1]
 
 
-app = writ.App("agent.v1", strict=True, apply_validators=True, reuse_threads=True)
+app = writ.App("agent.v1", reuse_threads=True)
 conversations = app.kind("conversation", Conversation)
 transcript = conversations.table("transcript", Message)
 search = conversations.sink("search", Text, Text, {"worker": {"key_window": "24h"}})

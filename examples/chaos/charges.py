@@ -45,7 +45,7 @@ def bank() -> sqlite3.Connection:
     return db
 
 
-app = writ.App("orders.v1", strict=True, apply_validators=True, reuse_threads=True)
+app = writ.App("orders.v1", reuse_threads=True)
 orders = app.kind("order", Order)
 payments = orders.sink("payments", Charge, Receipt, {"worker": {"key_window": "24h"}})
 

@@ -3,5 +3,5 @@
 # [START app]
 import writ
 
-app = writ.App("store.v1", strict=True, apply_validators=True, reuse_threads=True)
+app = writ.App("store.v1", reuse_threads=True)
 # [END app]

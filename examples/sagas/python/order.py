@@ -75,7 +75,7 @@ class Receipt:
     id: Annotated[str, 1]
 
 
-app = writ.App("orders.v1", strict=True, apply_validators=True, reuse_threads=True)
+app = writ.App("orders.v1", reuse_threads=True)
 orders, stock = app.kind("order", Order), app.kind("stock", Stock)
 orders.index("status")
 # [START parts]

@@ -38,7 +38,7 @@ class Spend:
     cents: Annotated[int, 1]
 
 
-app = writ.App("refunds.v1", strict=True, apply_validators=True, reuse_threads=True)
+app = writ.App("refunds.v1", reuse_threads=True)
 refunds, budgets = app.kind("refund", Refund), app.kind("budget", Budget)
 bank = refunds.sink("bank", Claim, writ.Empty, {"http": {"key_window": "24h", "declined": [402]}})
 

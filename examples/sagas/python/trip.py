@@ -69,7 +69,7 @@ class Seat:
     flight: Annotated[str, 1]
 
 
-app = writ.App("trips.v1", strict=True, apply_validators=True, reuse_threads=True)
+app = writ.App("trips.v1", reuse_threads=True)
 trips, flights = app.kind("trip", Trip, purge_deleted=True), app.kind("flight", Flight)
 groups = app.kind("group", Group)
 

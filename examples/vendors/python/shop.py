@@ -28,5 +28,5 @@ class Receipt:
     id: Annotated[str, 1]
 
 
-app = writ.App("shop.v1", strict=True, apply_validators=True, reuse_threads=True)
+app = writ.App("shop.v1", reuse_threads=True)
 orders = app.kind("order", Receipt)

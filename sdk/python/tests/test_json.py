@@ -1,4 +1,4 @@
-"""Tests JSON fields and apply_validators without pydantic."""
+"""Tests JSON fields and validators without pydantic."""
 
 import html
 import json
@@ -6,7 +6,7 @@ import unittest
 import warnings
 from dataclasses import dataclass, field, make_dataclass
 from datetime import date, timedelta
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any
 from unittest import mock
 
 import writ
@@ -14,7 +14,7 @@ from writ import _jsonpairs
 from writ._jsonmerge import Merger, Write
 from writ._jsonparts import aligned, differing_objects
 from writ._jsontext import Path, parse, render
-from writ._validation import validated
+from writ._validation import reapproved, validated
 from writ.testing import World
 
 
@@ -63,7 +63,7 @@ class JsonFields(unittest.TestCase):
     def test_numbers_are_not_rounded(self) -> None:
         for digits in "0.12345678901234567890123", "9007199254740993.0", "1e400", "1e-400":
             stored = wire(f'{{"n":{digits}}}')
-            self.assertRaises(writ.Invalid, validated, Doc, stored, True)
+            self.assertRaises(writ.Invalid, validated, Doc, stored)
             doc = writ.unmarshal(Doc, stored)
             self.assertEqual(writ.marshal(doc), stored)
             doc.data["other"] = 1
@@ -72,15 +72,15 @@ class JsonFields(unittest.TestCase):
             self.assertRaisesRegex(ValueError, r"data\.copy:", writ.marshal, doc)
             doc.data["copy"] = digits
             writ.marshal(doc)
-        self.assertEqual(validated(Doc, wire('{"n":0.10000000000000001}'), True).data, {"n": 0.1})
+        self.assertEqual(validated(Doc, wire('{"n":0.10000000000000001}')).data, {"n": 0.1})
 
     def test_bad_input_has_a_path(self) -> None:
         cls = holder(dict[str, list[int]] | None, writ.AsJson, writ.Required)
         for text, path in ('{"a":[1,true]}', "data.a.1"), ("5", "data"), ("{", "data"), ("", "data"):
             with self.assertRaises(writ.Invalid) as caught:
-                validated(cls, wire(text), True)
+                validated(cls, wire(text))
             self.assertIn(repr(path), str(caught.exception.result))
-        self.assertEqual(validated(Doc, wire("null"), True), Doc())
+        self.assertEqual(validated(Doc, wire("null")), Doc())
 
     def test_an_unreadable_timer_or_undo_fails_so_that_the_node_parks_it(self) -> None:
         app = writ.App("a.v1")
@@ -159,7 +159,7 @@ class Lists(unittest.TestCase):
             self.assertEqual(merged(stored, ["?", "?", "a"], new), (result, None))
 
 
-def offers(apply: bool) -> tuple[writ.App, writ.Command, type]:
+def offers() -> tuple[writ.App, writ.Command, type]:
     @dataclass
     class Offer:
         percent: Annotated[int, 1] = 0
@@ -169,7 +169,7 @@ def offers(apply: bool) -> tuple[writ.App, writ.Command, type]:
         def __post_init__(self) -> None:
             self.percent, self.title = min(self.percent, 50), html.escape(self.title)
 
-    app = writ.App("offers.v1", strict=True, apply_validators=apply)
+    app = writ.App("offers.v1")
 
     @app.kind("offer", Text).command
     def put(c: writ.Context, s: Text, cmd: Offer) -> Text:
@@ -188,25 +188,26 @@ def unchecked(cls: type, **values: object) -> object:
 
 
 class Validators(unittest.TestCase):
-    def test_results_apply_field_by_field_and_the_rest_warn_once(self) -> None:
-        for apply, seen, dropped in (True, "50 R&D", "title"), (False, "900 R&D", "percent"):
-            app, put, cls = offers(apply)
-            with warnings.catch_warnings(record=True) as caught:
-                warnings.simplefilter("always")
-                for _ in range(2):
-                    self.assertEqual(World(app).call(put, "a", unchecked(cls, percent=900, title="R&D")).data, seen)
-            self.assertEqual([f"change {dropped}" in str(warning.message) for warning in caught], [True])
+    def test_results_apply(self) -> None:
+        app, put, cls = offers()
+        self.assertEqual(World(app).call(put, "a", unchecked(cls, percent=900, title="tea")).data, "50 tea")
 
-    def test_no_call_fails_if_warnings_are_errors(self) -> None:
-        app, put, cls = offers(False)
-        with warnings.catch_warnings(), self.assertLogs("writ") as logs:
-            warnings.simplefilter("error")
-            self.assertEqual(World(app).call(put, "a", unchecked(cls, percent=900)).data, "900 ")
-            self.assertEqual(writ.decode(cls, {"percent": "900"}).percent, 50)
-        self.assertEqual(len(logs.output), 2)
+    def test_a_result_that_would_change_again_is_invalid(self) -> None:
+        app, put, cls = offers()
+        for sent in unchecked(cls, percent=900, title="R&D"), cls(title="R&D"):
+            self.assertRaisesRegex(writ.NotExecutedError, "INVALID.* title gets", World(app).call, put, "a", sent)
+
+    def test_a_running_command_is_never_refused(self) -> None:
+        cls = offers()[2]
+        with warnings.catch_warnings(action="error"), self.assertLogs("writ") as logs:
+            for _ in range(2):
+                self.assertEqual(
+                    reapproved(unchecked(cls, percent=900, title="&")), unchecked(cls, percent=50, title="&")
+                )
+        self.assertEqual(["title stays as it was sent" in line for line in logs.output], [True])
 
     def test_a_timer_keeps_its_values(self) -> None:
-        app, put, cls = offers(True)
+        app, put, cls = offers()
         world = World(app)
         world.call(put, "a", cls(later=True))
         world.advance(timedelta(seconds=2))
@@ -214,18 +215,4 @@ class Validators(unittest.TestCase):
 
     def test_reading(self) -> None:
         for stored in {"percent": "900"}, {"@type": "Offer", "value": "CIQH"}:
-            self.assertEqual(writ.decode(offers(True)[2], stored).percent, 900)
-            with self.assertWarnsRegex(RuntimeWarning, "change percent when a client reads"):
-                self.assertEqual(writ.decode(offers(False)[2], stored).percent, 50)
-
-    def test_the_option_is_not_in_the_manifest(self) -> None:
-        self.assertEqual(offers(True)[0].manifest(), offers(False)[0].manifest())
-
-    def test_an_enum_without_a_default_warns(self) -> None:
-        app, cls = writ.App("roles.v1"), holder(Literal["admin", "member"])
-
-        @app.kind("user", Text).command
-        def invite(c: writ.Context, s: Text, cmd: cls) -> Text:
-            return s
-
-        self.assertWarnsRegex(RuntimeWarning, "reads as 'admin'", app.manifest)
+            self.assertEqual(writ.decode(offers()[2], stored).percent, 900)

@@ -1,17 +1,22 @@
-"""Code that may be a mistake works with a warning, and fails only in a strict app."""
+"""A handler fails instead of acknowledging what it has not done, and the healthy code that resembles it works."""
 
-import hashlib
-import importlib.util
+import asyncio
+import decimal
+import gc
 import json
 import multiprocessing
 import os
 import signal
 import time
 import unittest
+import warnings
 from dataclasses import dataclass, make_dataclass, replace
+from decimal import Decimal
+from queue import SimpleQueue
 from typing import Annotated
 
 import writ
+from writ._token import TokenSource
 from writ.testing import World
 
 
@@ -21,11 +26,11 @@ class User:
     pin: Annotated[str, 2] = ""
 
 
-def call(message, body=lambda c, s: s, *, strict):
-    app = writ.App("strict.v1", strict=strict)
+def call(message, body=lambda c, s: s, **options):
+    app = writ.App("strict.v1")
     users = app.kind("user", User)
 
-    @users.command
+    @users.command_with(**options)
     def handle(c: writ.Context, s: User, cmd: type(message)) -> User:
         return body(c, s)
 
@@ -43,173 +48,101 @@ async def log():
     pass
 
 
-def masked(card):
-    if not card.isdigit():
-        raise ValueError("not a card")
-    return "*" + card[-2:]
+def payment(card, n=1):
+    """Returns a message as an HTTP client sends it. Its validator refuses its own output."""
 
+    def check_then_mask(self):
+        if not self.card.isdigit() or self.n < 0:
+            raise ValueError("not a payment")
+        self.card = "*" + self.card[-2:]
 
-def mask(pay):
-    pay.card = "*"
-
-
-def check_then_mask(self):
-    digits = self.card.replace(" ", "")
-    assert digits
-    if not digits.isdigit():
-        raise ValueError("not a card")
-    if self.n < 0:
-        raise ValueError("negative")
-    self.card = "*" + digits[-2:]
-
-
-def mask_in_one_step(self):
-    assert self.n >= 0
-    self.card = masked(self.card)
-
-
-def mask_frozen(self):
-    assert self.n >= 0
-    object.__setattr__(self, "card", masked(self.card))
-
-
-def mask_elsewhere(self):
-    assert self.n >= 0
-    try:
-        int(self.card)
-    except ValueError:
-        raise writ.Invalid("card", "not a card")
-    mask(self)
-
-
-def trim_then_check(self):
-    self.card = self.card.strip()
-    masked(self.card)
-
-
-def check_then_normalize(self):
-    assert self.n >= 0
-    assert self.card.isdigit()
-    self.card, self.n = self.card.strip().lower()[:19], round(self.n, -1)
-
-
-def mask_and_round(self):
-    assert self.n >= 0
-    assert self.card.isdigit() and len(self.card) > 2
-    self.card, self.n = self.card[-2:], round(self.n)
-
-
-def mask_another_field(self):
-    if len(self.card) < 4 or "*" in self.card:
-        raise ValueError("not a card")
-    self.card = self.card.upper()
-    self.last4 = self.card[-2:]
-    self.shown = "****"
-    self.avatar = hashlib.md5(self.card.encode()).hexdigest()
-
-
-def mask_another_field_at_once(self):
-    assert len(self.card) >= 4
-    self.card, self.last4 = self.card.upper(), self.card[-2:]
-
-
-def one_check_for_both(self):
-    if not self.card.isdigit() or self.n < 0:
-        raise ValueError("not a payment")
-    shown = "*" + self.card[-2:]
-    self.card = shown
-
-
-def check_then_hash(self):
-    assert self.card.isdigit()
-    assert self.n >= 0
-    self.card = "sha256:" + hashlib.sha256(self.card.encode()).hexdigest()
-
-
-def accept_one_card(self):
-    assert self.n >= 0
-    assert self.card == "4242"
-    self.card = "ending in " + self.card[-2:]
-
-
-MASKING = (
-    *(check_then_mask, mask_in_one_step, mask_frozen, mask_elsewhere, mask_and_round),
-    *(one_check_for_both, check_then_hash, accept_one_card),
-)
-
-
-def payment(validator):
     members = [("card", Annotated[str, 1]), ("n", Annotated[int, 2])]
-    return make_dataclass("Pay", members, namespace={"__post_init__": validator})("4242", 1)
+    pay = make_dataclass("Pay", members, namespace={"__post_init__": check_then_mask})("4242", 1)
+    pay.card, pay.n = card, n
+    return pay
 
 
-class Strict(unittest.TestCase):
-    def test_handlers(self):
-        for text, body, reply in (
-            ("returns_view", lambda c, s: replace(s, pin="*"), User(pin="*")),
-            ("changed copy", lambda c, s: c.emit("user", "b", User()) or s, User()),
-            ("never ran", lambda c, s: bool(log()) and s, User()),
+class Handlers(unittest.TestCase):
+    def test_mistakes_fail(self):
+        book = writ.App("strict.v1").foreign_command("bank", User, User)
+        for text, body in (
+            ("returns_view", lambda c, s: replace(s, pin="*")),
+            ("returns_view", lambda c, s: User("ann")),
+            ("another User, which is not stored", lambda c, s: c.emit("user", "b", User()) or s),
+            ("log is async", lambda c, s: bool(log()) and s),
+            ("never sent", lambda c, s: book.call("b", User(), harmless=True) and s),
         ):
-            with self.assertWarnsRegex(RuntimeWarning, text):
-                self.assertEqual(call(User(), body, strict=False), reply)
-            self.assertRaisesRegex(AssertionError, text, call, User(), body, strict=True)
+            self.assertRaisesRegex(AssertionError, text, call, User(), body)
 
-    def test_validators_that_refuse_their_own_output(self):
-        for validator in MASKING:
-            with self.subTest(validator.__name__):
-                pay = payment(validator)
-                self.assertWarnsRegex(RuntimeWarning, "own output", call, pay, strict=False)
-                self.assertRaisesRegex(writ.NotExecutedError, "INVALID", call, pay, strict=True)
-                for pay.card, pay.n in ((pay.card, -1), ("4242", -1), ("junk", 1), ("", 1)):
-                    self.assertRaisesRegex(writ.NotExecutedError, "INVALID", call, pay, strict=False)
+    def test_healthy_replies(self):
+        self.assertEqual(call(User(), lambda c, s: User("ann"), returns_view=True), User("ann"))
+        self.assertEqual(call(User(), lambda c, s: replace(s)), User())
+        self.assertEqual(call(User(), lambda c, s: setattr(s, "pin", "1") or replace(s, pin="*")), User(pin="*"))
+        self.assertEqual(call(User(), lambda c, s: c.delete() or User("gone")), User("gone"))
+
+    def test_a_coroutine_of_other_code_fails_no_handler(self):
+        cycle = [log()]
+        cycle.append(cycle)
+        held = [cycle]
+        del cycle
+        with warnings.catch_warnings(action="ignore"):
+            self.assertEqual(call(User(), lambda c, s: (held.clear(), gc.collect()) and s), User())
+
+    def test_a_frozen_state_is_refused(self):
+        frozen = make_dataclass("Frozen", [("n", Annotated[int, 1])], frozen=True)
+        self.assertRaisesRegex(TypeError, "frozen=True", writ.App("frozen.v1").kind, "frozen", frozen)
+
+    def test_a_validator_that_refuses_its_own_output(self):
+        self.assertRaisesRegex(writ.NotExecutedError, "INVALID.*card .*skip_revalidation", call, payment("4242"))
+        for pay in payment("*42"), payment("****4444", -100), payment("4242", -1):
+            self.assertRaisesRegex(writ.NotExecutedError, "INVALID.*not a payment", call, pay)
 
     def test_skip_revalidation(self):
-        pay = payment(check_then_mask)
-        self.assertWarnsRegex(RuntimeWarning, "skip_revalidation", call, pay, strict=False)
-        pay = payment(check_then_mask)
+        pay = payment("*42")
         writ.skip_revalidation(type(pay))
-        self.assertEqual(call(pay, strict=True), User())
+        self.assertEqual(call(pay), User())
         self.assertEqual(writ.decode(type(pay), {"card": "*42", "n": 1}), pay)
         heir = make_dataclass("Heir", [], bases=(type(pay),))("4242", 1)
-        self.assertRaisesRegex(writ.NotExecutedError, "INVALID", call, heir, strict=True)
+        self.assertRaisesRegex(writ.NotExecutedError, "INVALID", call, heir)
 
-    def test_other_validators_are_enforced(self):
-        for validator, card, n in (
-            (trim_then_check, "x", 1),
-            (check_then_normalize, "x", 1),
-            (check_then_normalize, "4242", -500),
-            *((mask_another_field, card, 1) for card in ("", "42", "****")),
-            (mask_another_field_at_once, "42", 1),
-        ):
-            pay = payment(validator)
-            pay.card, pay.n = card, n
-            self.assertRaisesRegex(writ.NotExecutedError, "INVALID", call, pay, strict=False)
+    def test_a_worker_calculates_as_the_thread_that_starts_it(self):
+        app = writ.App("round.v1")
+        users = app.kind("user", User)
 
-    @unittest.skipUnless(importlib.util.find_spec("pydantic_core"), "pydantic 2 is not installed")
-    def test_pydantic(self):
-        import pydantic
+        def rounded(*_):
+            text = str(Decimal("2.665").quantize(Decimal("0.01")))
+            decimal.getcontext().rounding = decimal.ROUND_DOWN  # no later call may get this
+            return User(text)
 
-        @pydantic.dataclasses.dataclass
-        class Pay:
-            card: Annotated[str, 1]
-            n: Annotated[int, 2]
+        async def rounded_later(*_):
+            await asyncio.sleep(0)
+            return rounded()
 
-            @pydantic.field_validator("card")
-            def mask(cls, card):
-                return masked(card)
+        @users.query
+        def look(c: writ.Context, s: User, query: User) -> User:
+            return rounded()
 
-            @pydantic.field_validator("n")
-            def positive(cls, n):
-                assert n > 0
-                return round(n)
-
-        pay = Pay("4242", 1)
-        self.assertWarnsRegex(RuntimeWarning, "own output", call, pay, strict=False)
-        for pay.card, pay.n in ((pay.card, -1), ("junk", 1)):
-            self.assertRaisesRegex(writ.NotExecutedError, "INVALID", call, pay, strict=False)
+        for name, function in ("plain", rounded), ("async", rounded_later):
+            users.sink(name, User, User, {"worker": {"key_window": "1h"}}).function(function)
+        with decimal.localcontext(rounding=decimal.ROUND_HALF_UP):
+            worker = app._worker(["http://127.0.0.1:1"], TokenSource(None, None), None)
+        message, source, ended = {"type": "round.v1.User"}, {"kind": "user", "id": "a"}, SimpleQueue()
+        results = worker._run_task({**source, "steps": [{"handler": "query", "message": message}] * 2}, lambda: None)
+        for sink in "plain", "plain", "async", "async":
+            raw = dict(sink=sink, id="a", tenant="t", key="k", source=source, message=message, timeout=60 * 10**6)
+            worker._runner.start(raw, ended.put)
+            results.append(ended.get(timeout=60))
+        self.assertEqual(results, [{"reply": writ.marshal(User("2.67"))}] * 6)
 
 
 class Options(unittest.TestCase):
+    def test_what_every_app_does_cannot_be_turned_off(self):
+        for option in "strict", "apply_validators", "plain_decimals":
+            self.assertEqual(writ.App("a.v1", **{option: True}).manifest(), writ.App("a.v1").manifest())
+            self.assertRaisesRegex(ValueError, f"{option} .*remove the option", writ.App, "a.v1", **{option: False})
+        users = writ.App("a.v1").kind("user", User)
+        self.assertRaisesRegex(ValueError, "remove the option", users.sink, "s", User, User, {"plain_decimals": False})
+
     def test_plain_decimals(self):
         app = writ.App("plain.v1", plain_decimals=True)
         app.kind("user", User).sink("vendor", User, User)

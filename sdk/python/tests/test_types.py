@@ -42,7 +42,7 @@ class Types(unittest.TestCase):
                 self.assertEqual(read, wanted, text)
 
     def test_required(self):
-        self.assertEqual(validated(Price, writ.marshal(Price(Decimal(0))), True).amount, 0)
+        self.assertEqual(validated(Price, writ.marshal(Price(Decimal(0)))).amount, 0)
         self.assertEqual(writ.unmarshal(Price, b"").amount, 0)
         for cls, data in (
             (Price, b""),
@@ -51,7 +51,7 @@ class Types(unittest.TestCase):
             (holder(Annotated[dict[str, Price], 1]), b"\n\0"),
             (holder(Annotated[Price, 1, writ.Required] | Annotated[int, 2] | None), b""),
         ):
-            self.assertRaises(writ.Invalid, validated, cls, data, True)
+            self.assertRaises(writ.Invalid, validated, cls, data)
 
     def test_wrong_former_names(self):
         for hint, names in (int, {"a": ["c"]}), (Literal["a"], {"c": ["a"]}), (Literal["a", "b"], {"a": ["b"]}):

@@ -1,6 +1,8 @@
 """An app: the kinds that are deployed together, their manifest, and the running of their tasks."""
 
 import asyncio
+import decimal
+import functools
 import inspect
 import json
 import os
@@ -10,7 +12,7 @@ import traceback
 from collections.abc import Callable, Sequence
 from datetime import timedelta
 from pathlib import Path
-from typing import cast
+from typing import Literal, cast
 
 from . import _protocol as wire
 from ._canonical import canonical_entries, sorted_entries
@@ -18,10 +20,9 @@ from ._checks import check_result
 from ._codec import unmarshal
 from ._context import Changes, Context, Refusal
 from ._functions import Function, failure
-from ._json import READ_AS_STORED
 from ._jsonfield import Readings
 from ._jsonfield import step as json_step
-from ._kind import Kind, SinkDefaults, seconds
+from ._kind import Kind, SinkDefaults, check_always_on, seconds
 from ._limits import Limits
 from ._mistakes import Unawaited, Unsent
 from ._protos import former_proto_files, proto_files
@@ -29,13 +30,7 @@ from ._rebuilt import marshal_over
 from ._retry import Cluster, log
 from ._runner import Runner
 from ._schema import declared_types
-from ._startup import (
-    warn_of_decimal_context,
-    warn_of_defaults,
-    warn_of_enums,
-    warn_of_exclusions,
-    warn_of_skipped_validators,
-)
+from ._startup import check_inputs, check_messages
 from ._steps import ForeignCommand, ForeignQuery
 from ._tls import TlsFiles
 from ._token import TokenSource
@@ -53,10 +48,8 @@ class App:
     """A set of kinds. Its name is the protobuf package of their messages, such as "bank.v1".
 
     emits_to names the destinations of events other than the app's own kinds and declared sinks.
-    strict makes a likely mistake fail its handler. Otherwise it causes a RuntimeWarning.
-    plain_decimals gives that setting to all declared sinks, so that they send "1000" instead of "1.0E+3".
-    apply_validators gives handlers the values that validators return, and lets typed clients read fields as stored.
     reuse_threads runs plain sink functions in the threads of earlier calls, which is faster. Thread-local values stay.
+    strict, plain_decimals and apply_validators name what every app does. They can only be true, so leave them out.
     """
 
     def __init__(
@@ -64,14 +57,17 @@ class App:
         name: str,
         *,
         emits_to: Sequence[str] = (),
-        strict: bool = False,
-        plain_decimals: bool = False,
-        apply_validators: bool = False,
         reuse_threads: bool = False,
+        strict: Literal[True] = True,
+        plain_decimals: Literal[True] | None = None,
+        apply_validators: Literal[True] = True,
     ) -> None:
-        self.name, self._strict = name, strict
+        check_always_on("strict", strict)
+        check_always_on("plain_decimals", plain_decimals is None or plain_decimals)
+        check_always_on("apply_validators", apply_validators)
+        self.name, self._reuse_threads = name, reuse_threads
+        # The setting stays in the manifest, because it decides the bodies of the requests that are already stored.
         self._sink_defaults = SinkDefaults({"plain_decimals": True} if plain_decimals else {})
-        self._apply_validators, self._reuse_threads = apply_validators, reuse_threads
         self._emits_to = sorted([emits_to] if isinstance(emits_to, str) else emits_to)
         self._kinds: dict[str, Kind[object]] = {}
         self._messages: set[type] = set()
@@ -98,7 +94,7 @@ class App:
             raise ValueError(f"the app already has a kind {name}")
         times = {k: seconds(v) for k, v in (("window", window), ("expire_idle", expire_idle)) if v is not None}
         options: dict[str, object] = {"purge_deleted": purge_deleted, "schema": schema, **times}
-        kind = Kind(self.name, name, state, options, self._strict, self._apply_validators)
+        kind = Kind(self.name, name, state, options)
         kind._sink_defaults = self._sink_defaults
         self._kinds[name] = cast(Kind[object], kind)
         return kind
@@ -106,8 +102,6 @@ class App:
     def message[S](self, cls: type[S]) -> type[S]:
         """Declares a message that no handler names, such as an event for a kind of another app."""
         self._messages.add(cls)
-        if self._apply_validators:
-            READ_AS_STORED.add(cls)
         return cls
 
     def foreign_command[S, R](self, kind: str, message: type[S], reply: type[R]) -> ForeignCommand[S, R]:
@@ -121,11 +115,8 @@ class App:
     def manifest(self) -> str:
         """Returns the line of JSON that "writ deploy" stores. Its hash identifies this version of the app."""
         types, inputs = self._types(), [cls for kind in self._kinds.values() for cls in kind._inputs]
-        warn_of_defaults(types.values())
-        warn_of_exclusions(types.values())
-        validated = declared_types(self.name, inputs).values()
-        warn_of_skipped_validators(validated)
-        warn_of_enums(validated)
+        check_messages(types.values())
+        check_inputs(declared_types(self.name, inputs).values())
         return self._manifest(canonical_entries, proto_files(self.name, types))
 
     def run(
@@ -140,6 +131,8 @@ class App:
 
         token and token_file are as for Client. The worker passes a new token to the nodes without reconnecting.
         The defaults are in the environment variables WRIT_URL, WRIT_WORKER_TOKEN_FILE or else WRIT_TOKEN, and WRIT_CA.
+
+        Each handler and sink function gets a copy of this thread's decimal context.
         """
         if _PARENT_MAIN in _importing():
             return
@@ -203,15 +196,16 @@ class App:
         tls: ssl.SSLContext | TlsFiles | None,
         loop: asyncio.AbstractEventLoop | None = None,
     ) -> Worker:
-        warn_of_decimal_context()
         if tls is None and os.environ.get("WRIT_CA"):
             tls = TlsFiles(os.environ["WRIT_CA"])
         nodes = nodes or os.environ.get("WRIT_URL") or ["http://localhost:7401"]
         cluster = Cluster(nodes, tokens, None, tls)
         functions = {(name, *key): f for name, kind in self._kinds.items() for key, f in kind._functions.items()}
         limits = Limits({name: function.limit for name, function in functions.items() if function.limit})
-        runner = Runner(self._function_for, loop, self._reuse_threads)
-        return Worker(cluster, self.name, self._manifests(), self._run_task, runner, limits, self._strict)
+        arithmetic = decimal.getcontext().copy()  # a new thread would get the default one
+        runner = Runner(self._function_for, loop, self._reuse_threads, arithmetic)
+        run_task = functools.partial(self._run_task, arithmetic=arithmetic)
+        return Worker(cluster, self.name, self._manifests(), run_task, runner, limits)
 
     def _check_functions(self) -> None:
         in_worker = {name for kind in self._kinds.values() for name in kind._worker_sinks}
@@ -229,7 +223,9 @@ class App:
     def _run_call(self, call: wire.Call, quiet: bool = False) -> wire.Result:
         return self._function_for(call).run(call, quiet)
 
-    def _run_task(self, task: wire.Task, begin_step: Callable[[], None] | None = None) -> list[wire.Result]:
+    def _run_task(
+        self, task: wire.Task, begin_step: Callable[[], None] | None = None, arithmetic: decimal.Context | None = None
+    ) -> list[wire.Result]:
         """Runs a task. A worker passes begin_step, and gets the handlers' exceptions in its log too."""
         results: list[wire.Result] = []
         state, exists, size = task.get("state", b""), task.get("exists", False), 0
@@ -241,7 +237,8 @@ class App:
             c = Context(self.name, task, step, state, exists, changes)
             json_step.begin_handler()
             try:
-                result = self._run_step(c)
+                with decimal.localcontext(arithmetic):
+                    result = self._run_step(c)
             except BaseException as error:
                 if isinstance(error, KeyboardInterrupt) and not begin_step:
                     raise
@@ -274,7 +271,7 @@ class App:
             raise ValueError(f'the state cannot be read ({error}): correct it with "writ entities repair"') from None
         cast(Readings, json_step.readings).state = state
         try:
-            with Unawaited(self._strict), Unsent(name, result):
+            with Unawaited(), Unsent(name, result):
                 reply = kind._handlers[role, name](c, state, message.get("data", b""))
         except Refusal as refusal:
             result = refusal.result

@@ -11,6 +11,7 @@ from uuid import UUID
 from . import _dial as dial
 from . import _requests as requests
 from ._context import Journal
+from ._json import decode
 from ._kind import Command, Kind, Query
 from ._results import Changes, Entity, JournalEntry, JournalPage, KeyOutcome, Outcome, Reply, Selection
 from ._retry import MAX_SILENCE, Call, Cluster, Request, Response, TransportError
@@ -82,14 +83,12 @@ class AsyncClient:
         request = requests.typed(
             requests.submit(command.kind.name, id, name, None, key, issued_at, if_version), message
         )
-        return await self._run_as(request, lambda outcome: command.kind._decode(command.reply, outcome.reply), timeout)
+        return await self._run_as(request, lambda outcome: decode(command.reply, outcome.reply), timeout)
 
     async def ask[S, C, T](self, query: Query[S, C, T], id: str, message: C, *, stale: bool = False) -> T:
         """Runs a query that an App declares, and returns its typed reply."""
         request = requests.query(query.kind.name, id, requests.name_of(message.__class__), None, None, stale)
-        return await self._run_as(
-            requests.typed(request, message), lambda reply: query.kind._decode(query.reply, reply.value)
-        )
+        return await self._run_as(requests.typed(request, message), lambda reply: decode(query.reply, reply.value))
 
     async def get[S](self, kind: Kind[S], id: str, *, stale: bool = False) -> S:
         """Returns the typed state of an entity whose kind an App declares."""
@@ -98,7 +97,7 @@ class AsyncClient:
     async def get_versioned[S](self, kind: Kind[S], id: str, *, stale: bool = False) -> tuple[S, int]:
         """Is like get, and also returns the version, for if_version."""
         request = requests.typed(requests.read(kind.name, id, None, stale))
-        return await self._run_as(request, lambda reply: (kind._decode(kind.state, reply.value), reply.version))
+        return await self._run_as(request, lambda reply: (decode(kind.state, reply.value), reply.version))
 
     async def states[S](self, kind: Kind[S], where: Selection = Selection()) -> AsyncIterator[tuple[str, S]]:
         """Is like list for a kind that an App declares, and yields each entity's id and typed state."""

@@ -157,7 +157,7 @@ class Context:
         self.exists = exists
         """Whether the entity had a state before this message. It has no meaning in a query."""
         self._package, self._task, self._step, self._stored = package, task, step, stored
-        self._earlier, self._changes = earlier, dict(earlier)
+        self._changes = dict(earlier)
         self._order: list[tuple[str, bytes]] | None = None  # the sorted keys of _changes, once a range needs them
         self._completed: set[str] = set()
         self._result: wire.Result = {}
@@ -290,10 +290,6 @@ class Context:
     def _signal(self, signal: wire.Signal, label: str) -> None:
         signal["label"] = _text("the label", label)
         self._result.setdefault("signals", []).append(signal)
-
-    def _afresh(self) -> Context:
-        """Returns the context as it was before the handler ran."""
-        return Context(self._package, self._task, self._step, self._stored, self.exists, self._earlier)
 
     def _abort(self, need: dict[str, object]) -> NoReturn:
         self._need = self._need or need

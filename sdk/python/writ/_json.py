@@ -11,20 +11,16 @@ from decimal import Decimal
 from typing import cast
 from uuid import UUID
 
-from ._classes import attributes, construct, is_pydantic, is_record, names, obstacle, unwrap
+from ._classes import attributes, construct, is_record, names, unwrap
 from ._codec import assemble, json_text, unmarshal, variant_of
-from ._declarations import is_revalidated
 from ._schema import Field, Type, fields
-from ._validation import as_stored, copy_containers, declares_validators, initialized, warn_if_read_differently
+from ._validation import as_stored
 
 Json = None | bool | int | float | str | list["Json"] | dict[str, "Json"]
 """A JSON value. In a message from Writ, a 64-bit integer is a string; decode() converts it."""
 
 if not typing.TYPE_CHECKING:  # the name in quotes could not be resolved in the annotation of a JSON field
     Json = None | bool | int | float | str | list | dict  # noqa: F811
-
-
-READ_AS_STORED: set[type] = set()  # the messages of the apps that have the option apply_validators
 
 
 def encode(message: object) -> bytes:
@@ -93,18 +89,10 @@ def decode[T](cls: type[T], message: Json) -> T:
     """Converts a state or a reply to a dataclass or a BaseModel whose fields have the message's names.
 
     Fields can have the types of an app's messages, with or without numbers. The message may have more
-    fields than the class.
+    fields than the class. Validators can neither change nor refuse the values of numbered fields.
     """
-    return decode_as(cls, message, cls in READ_AS_STORED)
-
-
-def decode_as[T](cls: type[T], message: Json, stored: bool) -> T:
-    """Is like decode. With stored, the validators can neither change nor refuse numbered fields."""
     if isinstance(message, dict) and message.keys() == {"@type", "value"}:  # the node has sent protobuf
-        value = unmarshal(cls, base64.b64decode(str(message["value"] or "")))
-        return as_stored(value) if stored else initialized(value)
-    if stored and isinstance(message, dict):
-        return as_stored(cast(T, _numbered_from_json(cls, message, cls.__name__, raw=True)))
+        return as_stored(unmarshal(cls, base64.b64decode(str(message["value"] or ""))))
     return cast(T, _decode(cls, message, cls.__name__))
 
 
@@ -129,38 +117,25 @@ def _decode(hint: object, value: Json, path: str, owner: type = object) -> objec
 
 
 def _decode_fields(cls: type, message: dict[str, Json], path: str) -> object:
-    numbered = _numbered(cls)
-    if numbered and (not is_revalidated(cls) or any(_lacks_plain_mapping(f) for f in fields(cls).values())):
-        return _numbered_from_json(cls, message, path)
-    if numbered and is_pydantic(cls) and obstacle(cls):
-        return _numbered_from_json(cls, message, path)
-    required = {f.name: f for f in fields(cls).values() if f.required} if numbered else {}
+    if _numbered(cls):
+        return as_stored(_numbered_from_json(cls, message, path))
     values = {}
     for field in attributes(cls):
-        if field.name in required and message.get(field.name) is None:  # it was stored before it was required
-            values[field.name] = required[field.name].zero()
-        elif field.name in message or not field.default:
+        if field.name in message or not field.default:
             values[field.name] = _decode(field.hint, message.get(field.name), f"{path}.{field.name}", cls)
     late = {f.name: values.pop(f.name) for f in attributes(cls) if not f.init and f.name in values}
-    stored = copy_containers(values) if numbered and declares_validators(cls) else None
     decoded: object = construct(cls, values)
     for name, value in late.items():
         object.__setattr__(decoded, name, value)
-    if stored:
-        warn_if_read_differently(stored, decoded)
     return decoded
 
 
-def _lacks_plain_mapping(f: Field) -> bool:
-    return f.json is not None or f.shape == "variant" or f.type.name in ("text", "duration")
-
-
-def _numbered_from_json(cls: type, message: dict[str, Json], path: str, raw: bool = False) -> object:
-    """Builds a message without its constructor. With raw, the nested messages are built like that too."""
+def _numbered_from_json(cls: type, message: dict[str, Json], path: str) -> object:
+    """Builds a message, and those within it, without their constructors."""
 
     def convert(f: Field, value: Json) -> object:
-        if raw and f.type.name == "message" and isinstance(value, dict):
-            return _numbered_from_json(f.type.cls, value, f"{path}.{f.name}", raw)
+        if f.type.name == "message" and isinstance(value, dict):
+            return _numbered_from_json(f.type.cls, value, f"{path}.{f.name}")
         if f.type.name == "text" and isinstance(value, str):
             return f.type.from_text(value)
         return _decode(f.type.cls, value, f"{path}.{f.name}")

@@ -14,10 +14,11 @@ from ._codec import marshal, received
 from ._context import Answer, CatchUp, Context, Deadline, Journal, Pending, Rejection, Table, encode_as, rejection_of
 from ._cron import check_calendar
 from ._functions import Function, SinkFunction
-from ._json import READ_AS_STORED, Json, decode_as
-from ._mistakes import check_reply, check_returned, warn_if_frozen
+from ._json import decode
+from ._mistakes import check_reply, check_returned
 from ._results import Entity
 from ._schema import fields, full_name, without_none
+from ._startup import check_state
 from ._steps import (
     Abandoned,
     Callee,
@@ -43,6 +44,13 @@ type Run[S] = Callable[[Context, S, bytes], bytes | None]
 
 def seconds(duration: timedelta | None) -> str:
     return f"{(duration or timedelta()).total_seconds():.6f}s"
+
+
+def check_always_on(option: str, value: object) -> None:
+    """Refuses to turn off what every app does."""
+    if not value:
+        advice = 'remove the option, and follow "Before you upgrade" in the changelog of 0.14.0'
+        raise ValueError(f"{option} can no longer be turned off: {advice}")
 
 
 def _settings(settings: Mapping[str, object] | None) -> str:
@@ -97,19 +105,10 @@ def _signature[S, C](handler: Callable[[Context, S, C], object]) -> tuple[type[C
 class Kind[S]:
     """A type of entity whose state is S. Create it with App.kind."""
 
-    def __init__(
-        self,
-        package: str,
-        name: str,
-        state: type[S],
-        options: dict[str, object],
-        strict: bool = False,
-        apply: bool = False,
-    ) -> None:
+    def __init__(self, package: str, name: str, state: type[S], options: dict[str, object]) -> None:
         """Only the library calls this."""
         self.name, self.state = name, state
-        self._package, self._strict = package, strict
-        self._apply_validators = apply
+        self._package = package
         self._messages: set[type] = set()
         self._inputs: list[type] = []  # the commands and queries, whose validators run
         self._handlers: dict[tuple[str, str], Run[S]] = {}
@@ -121,7 +120,7 @@ class Kind[S]:
         self._functions: dict[tuple[str, str], Function] = {}  # by the same
         self._worker_sinks: set[str] = set()  # those whose settings name the connector "worker"
         self._sink_defaults = SinkDefaults({})
-        warn_if_frozen(state)
+        check_state(state)
 
     def command[C, R](self, handler: Callable[[Context, S, C], R | None]) -> Command[S, C, R]:
         """Declares a command from its handler's annotations. The handler changes the state in place."""
@@ -145,7 +144,7 @@ class Kind[S]:
         - `routes`: The results of Source.route that lead to this command.
         - `at_least_once`: Turns off deduplication, for a command that is harmless to repeat.
         - `former_names`: The earlier full names of the command, oldest first. They share its idempotency keys.
-        - `returns_view`: Allows a reply of the state's type that differs from the state, and is not stored.
+        - `returns_view`: Allows a reply of the state's type that differs from the unchanged state, and is not stored.
         - `requested_by`: Makes the command private, and names the kinds whose entities may request it.
         """
         options = {"sources": sources, "routes": routes, "at_least_once": at_least_once, "former_names": former_names}
@@ -159,6 +158,7 @@ class Kind[S]:
         sources: Sequence[str] = (),
         routes: Sequence[dict[str, str]] = (),
         former_names: Sequence[str] = (),
+        returns_view: bool = False,
         requested_by: Sequence[str] = (),
     ) -> _SagaDecorator[S]:
         """Declares a command that takes several steps. The decorated function is the first, and returns Next[Reply].
@@ -167,7 +167,7 @@ class Kind[S]:
         those of command_with.
         """
         options = {"sources": sources, "routes": routes, "former_names": former_names}
-        return _SagaDecorator(self, {**options, **_access(private, requested_by)}, deadline)
+        return _SagaDecorator(self, {**options, **_access(private, requested_by)}, deadline, returns_view)
 
     def requester[C, R](self, command: Callee[C, R]) -> Requester[S, C, R]:
         """Declares that this kind sends a command to entities, and handles their answers. A saga needs no requester."""
@@ -178,7 +178,7 @@ class Kind[S]:
         message, _ = _signature(handler)
 
         def run(c: Context, state: S, data: bytes) -> None:
-            check_returned(handler(c, state, received(message, data)), state, message.__name__, self._strict)
+            check_returned(handler(c, state, received(message, data)), state, message.__name__)
 
         self._add("events", self._handle("event", self._use(message), handler, run))
         return handler
@@ -258,6 +258,7 @@ class Kind[S]:
         name that the reply's enum does not declare reads as zero, instead of parking the answer. An undeclared member
         of a string enum reaches the handler as a str.
         """
+        check_always_on("plain_decimals", (settings or {}).get("plain_decimals", True))
         entry: dict[str, object] = {"name": name, "request": self._use(request), "reply": self._use(reply)}
         self._sink_defaults.apply(name, entry, settings)
         if accept_unknown_enums:
@@ -274,13 +275,10 @@ class Kind[S]:
         message, hint = _signature(handler)
         reply = cast(type[R], hint)
 
-        def rerun(c: Context, state: object, data: bytes) -> object:
-            return handler(c._afresh(), cast(S, state), self._input(c, message, data))
-
         def run(c: Context, state: S, data: bytes) -> bytes | None:
             value = handler(c, state, self._input(c, message, data))
             if not returns_view and c._result.keys().isdisjoint(("delete", "reply_later")):
-                check_reply(value, state, c._stored, message.__name__, self._strict, lambda s: rerun(c, s, data))
+                check_reply(value, state, c._stored, message.__name__, "command_with")
             return None if value is None and "reply_later" in c._result else encode_as(reply, value)
 
         entry: dict[str, object] = {"reply": self._use(reply), **options}
@@ -290,22 +288,15 @@ class Kind[S]:
         return Command(self, message, reply, entry)
 
     def _input[C](self, c: Context, message: type[C], data: bytes) -> C:
-        """Decodes a command or query. Validators change neither a timer's command nor an undo."""
-        if c.due:
-            return received(message, data)
-        value = validated(message, data, self._strict, self._apply_validators)
-        return received(message, data) if self._apply_validators and c._step.get("undo") else value
-
-    def _decode[M](self, cls: type[M], message: Json) -> M:
-        """Converts a state or a reply for a typed client."""
-        return decode_as(cls, message, self._apply_validators)
+        """Decodes a command or query. Validators neither refuse nor change a timer's command or an undo."""
+        return received(message, data) if c.due or c._step.get("undo") else validated(message, data)
 
     def _decode_states(self, entities: Sequence[Entity]) -> list[tuple[str, S]]:
         """Converts a page of a list for a typed client."""
         found = []
         for entity in (entity for entity in entities if not entity.deleted):
             try:
-                found.append((entity.id, self._decode(self.state, entity.state)))
+                found.append((entity.id, decode(self.state, entity.state)))
             except Exception as error:
                 raise ValueError(f"the state of {self.name}/{entity.id} cannot be read: {error}") from error
         return found
@@ -318,7 +309,7 @@ class Kind[S]:
             rejection = rejection_of(a["rejection"]) if "rejection" in a else None
             why = a.get("expired", False), rejection, a.get("unknown", False)
             answer = Answer(request, reply, a.get("declined"), a.get("settled", False), *raw, *why)
-            check_returned(handler(c, state, answer), state, to.message.__name__, self._strict)
+            check_returned(handler(c, state, answer), state, to.message.__name__)
 
         self._handle("answer", f"{to.kind} {self._use(to.message)}", handler, run)
 
@@ -333,8 +324,6 @@ class Kind[S]:
     def _use(self, message: type) -> str:
         fields(message)
         self._messages.add(message)
-        if self._apply_validators:
-            READ_AS_STORED.add(message)
         return full_name(message, self._package)
 
     def _add(self, section: str, entry: object) -> None:
@@ -356,6 +345,7 @@ class _SagaDecorator[S]:
     kind: Kind[S]
     options: dict[str, object]
     deadline: timedelta | None
+    returns_view: bool
 
     def __call__[C, R](self, handler: Callable[[Context, S, C], Next[R]]) -> Saga[S, C, R]:
         kind, (message, hint) = self.kind, _signature(handler)
@@ -365,7 +355,7 @@ class _SagaDecorator[S]:
 
         def run(c: Context, state: S, data: bytes) -> None:
             command = kind._input(c, message, data)
-            record_next(c, state, handler(c, state, command))
+            record_next(c, state, handler(c, state, command), self.returns_view)
 
         steps: list[object] = []
         saga: dict[str, object] = {"steps": steps}
@@ -375,7 +365,7 @@ class _SagaDecorator[S]:
         entry["message"] = kind._handle("command", kind._use(message), handler, run)
         kind._inputs.append(message)
         kind._add("commands", entry)
-        return Saga(kind, message, reply, entry, steps)
+        return Saga(kind, message, reply, entry, steps, self.returns_view)
 
 
 @dataclass(frozen=True)
@@ -417,7 +407,7 @@ class Command[S, C, R](Callee[C, R]):
 
         def run(c: Context, state: S, _: bytes) -> None:
             value = handler(c, state, self._find(c, "pending")[0])
-            check_returned(value, state, self.message.__name__, self.kind._strict)
+            check_returned(value, state, self.message.__name__)
 
         self.kind._handle("deadline", self.kind._use(self.message), handler, run)
         self._entry["on_deadline"] = True
@@ -427,8 +417,7 @@ class Command[S, C, R](Callee[C, R]):
 
     def _accepted(self, command: wire.Packed) -> C:
         """Decodes a running command as its first handler got it."""
-        value = received(self.message, command.get("data", b""))
-        return reapproved(value, self.kind._strict) if self.kind._apply_validators else value
+        return reapproved(received(self.message, command.get("data", b"")))
 
     def _find(self, c: Context, which: Literal["pending", "all_pending"]) -> list[Pending[C, R]]:
         own = (w for w in c._waiting(which) if w["command"]["type"] == self._entry["message"])
@@ -444,6 +433,7 @@ class Saga[S, C, R](Command[S, C, R]):
     """
 
     _steps: list[object]
+    _returns_view: bool
 
     def step[M](self, handler: Callable[[Context, S, M], Next[R]]) -> Step[M, R]:
         """Declares a step. If it raises Reject, its changes are dropped and the saga is undone.
@@ -453,7 +443,7 @@ class Saga[S, C, R](Command[S, C, R]):
         """
         step: Step[M, R] = Step(self._name, handler.__name__)
         inputs = self._inputs(step, _signature(handler)[0])
-        return self._declare(step, handler, lambda c, s, _: record_next(c, s, handler(c, s, inputs(c)[0])))
+        return self._declare(step, handler, lambda c, s, _: self._record(c, s, handler(c, s, inputs(c)[0])))
 
     def join[M](self, handler: Callable[[Context, S, list[M]], Next[R]]) -> Join[M, R]:
         """Declares a step that gets the replies of gather, as a list[Seat] or a list[Seat | Room]."""
@@ -462,12 +452,12 @@ class Saga[S, C, R](Command[S, C, R]):
         if typing.get_origin(hint) is not list:
             raise TypeError(f"annotate the last parameter of {handler.__name__} as list[Reply]")
         inputs = self._inputs(join, cast(type[M], typing.get_args(hint)[0]))
-        return self._declare(join, handler, lambda c, s, _: record_next(c, s, handler(c, s, inputs(c))))
+        return self._declare(join, handler, lambda c, s, _: self._record(c, s, handler(c, s, inputs(c))))
 
     def recovery(self, handler: Callable[[Context, S, Rejection], Next[R]]) -> Recovery[R]:
         """Declares a step for Next.otherwise. It gets the first refusal, and Context.source says whose it is."""
         recovery: Recovery[R] = Recovery(self._name, handler.__name__)
-        return self._declare(recovery, handler, lambda c, s, _: record_next(c, s, handler(c, s, _refusal(c))))
+        return self._declare(recovery, handler, lambda c, s, _: self._record(c, s, handler(c, s, _refusal(c))))
 
     def undo[M](self, handler: Callable[[Context, S, M], Request[object] | None]) -> Undo[M]:
         """Declares an undo that needs the reply to its request. It returns None if there is nothing to undo."""
@@ -538,6 +528,9 @@ class Saga[S, C, R](Command[S, C, R]):
     def _name(self) -> str:
         return str(self._entry["message"])
 
+    def _record(self, c: Context, state: S, returned: Next[R]) -> None:
+        record_next(c, state, returned, self._returns_view)
+
     def _inputs[M](self, step: NamedHandler, hint: type[M]) -> Callable[[Context], list[M]]:
         """Declares a step's input, which is a class or a union of classes, and returns its decoder."""
         if typing.get_origin(hint) is list or issubclass(Rejection, hint):
@@ -554,7 +547,7 @@ class Saga[S, C, R](Command[S, C, R]):
 
     def _declare_last(self, step: NamedHandler, handler: Callable[[Context, S, Rejection], object]) -> None:
         def run(c: Context, state: S, _: bytes) -> None:
-            check_returned(handler(c, state, _refusal(c)), state, self.message.__name__, self.kind._strict)
+            check_returned(handler(c, state, _refusal(c)), state, self.message.__name__)
 
         self._declare(step, handler, run)
 

@@ -1,6 +1,7 @@
 """Decides in which threads a worker's sink functions run, so that they delay neither handlers nor each other."""
 
 import asyncio
+import decimal
 import functools
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -27,11 +28,15 @@ class Runner:
     """A plain function gets a thread. An async one gets one only to decode its request, and to send its result."""
 
     def __init__(
-        self, find: Callable[[wire.Call], Function], loop: asyncio.AbstractEventLoop | None, reuse_threads: bool
+        self,
+        find: Callable[[wire.Call], Function],
+        loop: asyncio.AbstractEventLoop | None,
+        reuse_threads: bool,
+        arithmetic: decimal.Context,
     ) -> None:
         self.loop = loop
         """The program's own loop, on which its async functions run."""
-        self._find = find
+        self._find, self._arithmetic = find, arithmetic
         self._threads = Threads(_MAX_IDLE_THREADS if reuse_threads else 0)
         self._backlog = Backlog()
         self._waiting: dict[Future[object], _Call] = {}  # whoever removes a call ends it
@@ -55,6 +60,7 @@ class Runner:
         self._backlog.check()
 
     def _begin(self, call: _Call) -> None:
+        call.context.run(decimal.setcontext, self._arithmetic.copy())
         outcome = call.context.run(call.run.begin)
         if not isinstance(outcome, Future):
             return call.end(outcome)

@@ -1,20 +1,37 @@
-"""Warns, before an app runs, of declarations and settings that would silently have no effect."""
+"""Refuses, before an app runs, the declarations that would silently have no effect."""
 
-import decimal
-import threading
-import warnings
 from collections.abc import Iterable
 from contextlib import suppress
 
-from ._classes import annotated_default, attributes, declares_rules, excluded, is_pydantic, is_record, obstacle
+from ._classes import (
+    annotated_default,
+    attributes,
+    declares_rules,
+    excluded,
+    is_frozen,
+    is_pydantic,
+    is_record,
+    obstacle,
+)
 from ._declarations import is_revalidated
 from ._schema import fields
 from ._validation import declares_validators
 
 
-def warn_of_defaults(classes: Iterable[type]) -> None:
-    """Warns of each default inside Annotated that is not zero. Applying it would change a stored zero."""
+def check_state(cls: type) -> None:
+    """Refuses a frozen state with a field that no handler could assign."""
+    scalars = [field.name for field in fields(cls).values() if field.shape not in ("repeated", "map")]
+    if scalars and is_frozen(cls):
+        advice = "remove frozen=True, and change the state in place, as in s.n += 1"
+        raise TypeError(f"no handler can change {cls.__name__}.{scalars[0]}: {advice}")
+
+
+def check_messages(classes: Iterable[type]) -> None:
+    """Refuses an excluded field, and a default inside Annotated that would change a stored zero."""
     for cls in filter(is_record, classes):
+        if names := excluded(cls):
+            problem = f"{cls.__name__}.{names[0]} has exclude=True, but Writ would show it in replies and reads"
+            raise TypeError(f"{problem}: use a class without it, or remove exclude=True")
         zeros = {field.name: field for field in fields(cls).values() if not (field.required or field.json)}
         for name, hint, _, _ in attributes(cls):
             default = annotated_default(hint, cls)
@@ -24,46 +41,15 @@ def warn_of_defaults(classes: Iterable[type]) -> None:
                 if default() == zeros[name].zero():
                     continue
             problem = f"{cls.__name__}.{name} reads as {zeros[name].zero()!r} if it is omitted, and not as its default"
-            advice = "add writ.Required, or make it optional and apply the default in the handler"
-            warnings.warn(f"{problem}: {advice}", RuntimeWarning)
+            raise TypeError(f"{problem}: add writ.Required, or make it optional and apply the default in the handler")
 
 
-def warn_of_enums(inputs: Iterable[type]) -> None:
-    """Warns of each enum that its class requires, but that a caller can omit to get its first member."""
-    for cls in filter(is_record, inputs):
-        needed = {a.name for a in attributes(cls) if a.init and not (a.default or annotated_default(a.hint, cls))}
-        for field in fields(cls).values():
-            has_choice = len(field.type.members) > 1 or field.type.name == "enum"
-            if has_choice and field.shape == "plain" and field.name in needed and not field.required:
-                problem = f"{cls.__name__}.{field.name} reads as {field.zero()!r} if it is omitted"
-                warnings.warn(f"{problem}: add writ.Required, or declare that default", RuntimeWarning)
-
-
-def warn_of_exclusions(classes: Iterable[type]) -> None:
-    for cls in filter(is_record, classes):
-        for name in excluded(cls):
-            problem = f"{cls.__name__}.{name} has exclude=True, but Writ stores it, and shows it in replies and reads"
-            warnings.warn(f"{problem}: use a class without it, or remove exclude=True", RuntimeWarning)
-
-
-def warn_of_skipped_validators(inputs: Iterable[type]) -> None:
-    for cls in filter(is_revalidated, filter(is_record, inputs)):
+def check_inputs(classes: Iterable[type]) -> None:
+    """Refuses a class in a command or query whose validators cannot run."""
+    for cls in filter(is_revalidated, filter(is_record, classes)):
         reason = obstacle(cls) if declares_validators(cls) else None
         if not is_pydantic(cls) and declares_rules(cls, [f.name for f in fields(cls).values() if f.json]):
             reason = "a plain dataclass ignores pydantic's rules: use pydantic's @dataclass or BaseModel"
         if reason:
-            warnings.warn(f"the validators of {cls.__name__} are skipped, because {reason}", RuntimeWarning)
-
-
-def warn_of_decimal_context() -> None:
-    """Warns if this thread's decimal context differs from that of new threads, in which a worker runs the app."""
-    contexts = [decimal.getcontext()]
-    thread = threading.Thread(target=lambda: contexts.append(decimal.getcontext()))
-    thread.start()
-    thread.join()
-    own, other = contexts
-    settings = ("prec", "rounding", "Emin", "Emax", "capitals", "clamp", "traps")
-    if lost := [name for name in settings if getattr(own, name) != getattr(other, name)]:
-        problem = f"the worker's threads do not get the {' and '.join(lost)} of this thread's decimal context"
-        advice = "set decimal.DefaultContext too, or use decimal.localcontext in the handlers"
-        warnings.warn(f"{problem}, so they calculate differently than tests do: {advice}", RuntimeWarning)
+            advice = "To leave the checks to the handler, decorate the class with @writ.skip_revalidation"
+            raise TypeError(f"the validators of {cls.__name__} cannot run, because {reason}. {advice}")

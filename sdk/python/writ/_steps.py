@@ -8,7 +8,7 @@ from typing import ClassVar, Generic, TypeVar, cast
 from . import _protocol as wire
 from ._context import Context, Rejection, _address, _text, encode_as, pack
 from ._declarations import Empty
-from ._mistakes import Unsent, check_saga_reply
+from ._mistakes import Unsent, check_reply
 from ._schema import full_name
 
 C = TypeVar("C")
@@ -248,7 +248,7 @@ def require_saga_trees(c: Context, what: str) -> None:
         raise RuntimeError(f"{what} needs nodes of version 0.7.0 or later")
 
 
-def record_next(c: Context, state: object, returned: object) -> None:
+def record_next(c: Context, state: object, returned: object, returns_view: bool) -> None:
     if not isinstance(returned, Next):
         raise TypeError(f"a step returned a {type(returned).__name__}: return request.then(step) or saga.finish(reply)")
     for handler in returned._handlers:
@@ -257,15 +257,13 @@ def record_next(c: Context, state: object, returned: object) -> None:
     for request in returned._wire.get("requests", []):
         for option in request.keys() & {"own_undos", "undo_anyway", "give_up", "query"}:
             require_saga_trees(c, option)
-    if "delete" not in c._result:
-        check_saga_reply(returned._reply, state, c._stored, c._step["message"]["type"])
+    if not returns_view and "delete" not in c._result:
+        check_reply(returned._reply, state, c._stored, c._step["message"]["type"], "saga")
     c._result["next"] = returned._wire
 
 
 def record_undo(c: Context, returned: object) -> None:
     if isinstance(returned, Request):
         c._result["undo"] = returned._wire
-    elif returned is None:
-        Unsent.forbid()
-    else:
+    elif returned is not None:
         raise TypeError(f"an undo returned a {type(returned).__name__}: return a request without then, or None")

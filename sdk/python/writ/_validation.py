@@ -1,24 +1,31 @@
-"""Runs the validators and __post_init__ methods that decoding would skip, and decides which of their results count."""
+"""Runs the validators and __post_init__ methods that decoding would skip, and applies their results."""
 
 import copy
 import functools
-import warnings
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import NamedTuple, cast
 
-from ._classes import annotated_default, attributes, construct, initialize, is_pydantic, obstacle, shallow_copy
+from ._classes import (
+    alias_path,
+    annotated_default,
+    attributes,
+    first_problem,
+    initialize,
+    is_pydantic,
+    obstacle,
+    shallow_copy,
+)
 from ._codec import FieldError, check_required, copy_hidden, decode_input, encode_attribute, handed_over
 from ._context import Invalid
 from ._declarations import is_revalidated
 from ._jsonfield import JsonField
-from ._legacy import refuses_own_mask
+from ._jsontext import JsonError
 from ._schema import Field, fields
 from ._values import difference, same
 from ._warning import warn
 
-_SET_OPTION = "give the App the option apply_validators=True"
-_warned: set[tuple[type, str]] = set()
+_warned: set[type] = set()
 
 
 class _Layout(NamedTuple):
@@ -43,67 +50,41 @@ def _layout(cls: type) -> _Layout:
     )
 
 
-def validated[T](cls: type[T], data: bytes, strict: bool, apply: bool = False) -> T:
-    """Decodes a command or query, and raises Invalid if its class refuses it."""
+def validated[T](cls: type[T], data: bytes) -> T:
+    """Decodes a command or query, and applies its validators. It raises Invalid if they refuse it."""
     try:
         message = decode_input(cls, data)
         if not _needs_validation(cast(type, cls)):
             return handed_over(message)
         check_required(cls, data)
-        if apply:
-            return handed_over(_approved(message, "", strict))
-        _check(_clone(message), message, "", strict)
-        return handed_over(message)
+        return handed_over(_approved(message, "", is_running=False))
     except FieldError as error:
         raise Invalid(error.field, error.problem) from None
 
 
-def reapproved[T](message: T, strict: bool) -> T:
+def reapproved[T](message: T) -> T:
     """Applies the validators to a command that was accepted earlier. They can no longer refuse it."""
     try:
-        return handed_over(_approved(_clone(message), "", strict))
+        return handed_over(_approved(_clone(message), "", is_running=True))
     except Exception:
-        problem = f"the validators of {message.__class__.__name__} refuse a running command, so it stays as it was sent"
-        _warn(message, "again", f"{problem}: keep the values that they correct in the state")
+        _warn_of_running(message, "it")
         return message
 
 
-def _check(message: object, sent: object, path: str, strict: bool) -> None:
-    """Validates a copy of the message that was sent, innermost first."""
-    cls: type = message.__class__
-    layout = _layout(cls)
-    for name, classes in layout.nested.items():
-        for item, sent_item in zip(_items(getattr(message, name)), _items(getattr(sent, name))):
-            if item.__class__ in classes:
-                _check(item, sent_item, f"{path}{name}.", strict)
-    _check_members(message, path)
-    if not _has_validators(cls):
-        return
-    values = _arguments(message)
-    try:
-        result: object = construct(cls, values)
-    except Exception as error:
-        _refuse(cls, values, error, path, strict)
-        return
-    if layout.json:
-        _restore(message, result)
-    if name := _first_change({name: getattr(sent, name) for name in layout.names}, result):
-        problem = f"the validators of {cls.__name__} change {name}, but the handler gets it as it was sent"
-        _warn(message, "validate", f"{problem}: {_SET_OPTION}")
+def _approved[T](message: T, path: str, is_running: bool) -> T:
+    """Validates a message, innermost first, and returns it with the results.
 
-
-def _approved[T](message: T, path: str, strict: bool) -> T:
-    """Validates a message, innermost first, and returns it with the results that can be applied."""
+    A result that cannot be applied refuses the message. In a running command, only that field stays as it was sent.
+    """
     cls: type = message.__class__
-    _replace_nested(message, lambda name, item: _approved(item, f"{path}{name}.", strict))
+    _replace_nested(message, lambda name, item: _approved(item, f"{path}{name}.", is_running))
     _check_members(message, path)
     if not _has_validators(cls):
         return message
     try:
         result = _constructed(message)
-    except Exception as error:
-        _refuse(cls, _arguments(message), error, path, strict)
-        return message
+    except (ValueError, AssertionError) as error:
+        raise _refusal(cls, error, path) from None
     changed = [name for name in _layout(cls).names if not same(getattr(message, name), getattr(result, name))]
     if not changed:
         return result
@@ -111,15 +92,18 @@ def _approved[T](message: T, path: str, strict: bool) -> T:
     fitting = {name: _fitting(message, name, value) for name, value in wanted.items()}
     again = _revalidated(message, fitting)
     for name, value in fitting.items():
-        # A validator that refuses its own output must not cost the other fields their results.
+        # A validator that refuses its own output must not put the blame on the other fields.
         twice = _revalidated(message, {name: value}) if again is None else again
         sent = getattr(message, name)
         value = sent if twice is None else _stable(message, name, value, getattr(twice, name))
         object.__setattr__(result, name, value)
-        if _differs(value, wanted[name]):
-            problem = f"the validators of {cls.__name__} change {name}, but the handler gets it as it was sent"
-            advice = "let them return the declared type, and accept their own output unchanged"
-            _warn(message, "validate", f"{problem}: {advice}")
+        if not _differs(value, wanted[name]):
+            continue
+        if not is_running:
+            problem = f"gets a value from the validators of {cls.__name__} that cannot be applied"
+            advice = "let them return the declared type and accept their own output unchanged"
+            raise FieldError(path + name, f"{problem}: {advice}, or use @writ.skip_revalidation")
+        _warn_of_running(message, name)
     return result
 
 
@@ -186,16 +170,16 @@ def _restore(message: object, result: object) -> None:
             json.value_in(result, name)
 
 
-def _refuse(cls: type, values: dict[str, object], error: Exception, path: str, strict: bool) -> None:
-    """Raises the error for a failed validator, unless the app tolerates that failure."""
-    if not strict and refuses_own_mask(cls, values, error):
-        problem = f"the validator of {cls.__name__} refuses a value that it has masked, which was accepted"
-        advice = "let it accept its own output, or decorate the class with @writ.skip_revalidation"
-        warnings.warn(f"{problem}: {advice}", RuntimeWarning)
-    elif isinstance(error, (ValueError, AssertionError)):
-        raise FieldError(path.rstrip(".") or cls.__name__, str(error) or "is not valid") from None
-    else:
-        raise error
+def _refusal(cls: type, error: Exception, path: str) -> FieldError:
+    """Converts a validator's error. pydantic's says which field it is about, but by the alias."""
+    place, problem = first_problem(error)
+    problem = problem.removeprefix("Value error, ") or "is not valid"
+    layout = _layout(cls)
+    for start, name in [(alias_path(cls, n), n) for n in layout.names] + [([n], n) for n in layout.names]:
+        if list(place[: len(start)]) == start:
+            inner = place[len(start) :] if name in layout.json else ()
+            return FieldError(path + JsonError(inner, problem).within(name), problem)
+    return FieldError(path.rstrip(".") or cls.__name__, problem)
 
 
 def _check_members(message: object, path: str) -> None:
@@ -218,50 +202,12 @@ def as_stored[T](message: T) -> T:
     return message
 
 
-def initialized[T](message: T) -> T:
-    """Runs the constructors of a reply or state, innermost first, and keeps their changes."""
-    cls: type = message.__class__
-    if _needs_validation(cls):
-        _replace_nested(message, lambda _, item: initialized(item))
-    if _has_validators(cls):
-        values = _arguments(message)
-        hidden = shallow_copy(message) if _layout(cls).json else None
-        stored = copy_containers(values if hidden is None else {name: getattr(message, name) for name in values})
-        late = {f.name: getattr(message, f.name) for f in attributes(cls) if not f.init}
-        initialize(message, values)
-        for name, value in late.items():
-            object.__setattr__(message, name, value)
-        if hidden is not None:
-            _restore(hidden, message)
-        warn_if_read_differently(stored, message)
-    return message
-
-
-def copy_containers(values: dict[str, object]) -> dict[str, object]:
-    return {name: value.copy() if isinstance(value, (list, dict)) else value for name, value in values.items()}
-
-
-def warn_if_read_differently(stored: dict[str, object], read: object) -> None:
-    if name := _first_change(stored, read):
-        problem = f"the validators of {read.__class__.__name__} change {name} when a client reads it"
-        _warn(read, "read", f"{problem}: to get the stored value, {_SET_OPTION}")
-
-
-def _warn(message: object, occasion: str, text: str) -> None:
+def _warn_of_running(message: object, part: str) -> None:
     """Warns once for each class."""
-    if (message.__class__, occasion) in _warned:
-        return
-    _warned.add((message.__class__, occasion))
-    warn(text)
-
-
-def _first_change(values: dict[str, object], result: object) -> str:
-    """Returns the name of an attribute that differs from the given value, or an empty string."""
-    for name, before in values.items():
-        after = getattr(result, name, before)
-        if before is not after and _differs(before, after):
-            return name
-    return ""
+    if (cls := message.__class__) not in _warned:
+        _warned.add(cls)
+        problem = f"the validators of {cls.__name__} refuse a running command, so {part} stays as it was sent"
+        warn(f"{problem}: keep the values that they correct in the state")
 
 
 def _differs(a: object, b: object) -> bool:

@@ -96,13 +96,12 @@ class Worker:
         run_task: Callable[[wire.Task, Callable[[], None]], list[wire.Result]],
         runner: Runner,
         limits: Limits,
-        strict: bool = False,
     ) -> None:
         """Only the library calls this."""
         self._cluster, self._app, self._run_task, self._runner = cluster, app, run_task, runner
         self._limits = limits
         self._manifests = manifests  # its own, and then those of earlier libraries
-        self._options = "&functions=1&types=1&takeovers=1&reports=1" + ("&strict=1" if strict else "")
+        self._options = "&functions=1&types=1&takeovers=1&reports=1&strict=1"
         self._options += "&library_version=" + quote(__version__)
         self._connections: list[Connections] = []
         self._supervisor: threading.Thread | None = None

@@ -24,7 +24,7 @@ class Sign:
     by: Annotated[str, 1] = ""
 
 
-app = writ.App("app", strict=True)
+app = writ.App("app")
 docs = app.kind("doc", Doc, window=timedelta(days=4))
 bank = docs.sink("bank", Doc, writ.Empty)
 route = writ.Source("hooks", {"webhook": {"retry_horizon": "3d"}}).route("doc", {"id": "/id", "fields": "/data"})

@@ -62,7 +62,7 @@ def main() -> None:
     samples = {model: instances(model) for model in models()}
     cases, equal = [(model, values) for model, values in samples.items() if values], 0
     for first in range(0, len(cases), PER_APP):
-        app = writ.App(f"models{first}.v1", strict=True, apply_validators=True)
+        app = writ.App(f"models{first}.v1")
         puts = [(declare(app, n, model), values) for n, (model, values) in enumerate(cases[first:][:PER_APP], first)]
         Path("manifest").write_text(app.manifest() + "\n")
         subprocess.run([os.environ["WRIT_NODE"], "deploy", "--", "cat", "manifest"], check=True, stdout=subprocess.PIPE)

@@ -18,7 +18,7 @@ class Seen(BaseModel):
     loop: Annotated[int, 2] = 0
 
 
-app = writ.App("embedded.v1", strict=True)
+app = writ.App("embedded.v1")
 orders = app.kind("order", Seen)
 vendor = orders.sink("vendor", Seen, Seen, {"worker": {"key_window": "24h"}})
 

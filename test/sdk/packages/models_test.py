@@ -18,7 +18,7 @@ import writ
 from pydantic import AfterValidator, BaseModel, BeforeValidator, Field, create_model
 from typing_extensions import TypedDict
 from writ._classes import build
-from writ._validation import validated
+from writ._validation import reapproved, validated
 from writ.testing import Runtime, World
 
 T = TypeVar("T")
@@ -86,11 +86,9 @@ class JsonFields(unittest.TestCase):
             (written, written(a=1)),
             (Generated, Generated()),
         ]:
-            for apply in False, True:
-                with self.subTest(hint=hint), warnings.catch_warnings(), self.assertNoLogs("writ"):
-                    warnings.simplefilter("error")
-                    cls = holder(hint)
-                    self.assertEqual(validated(cls, writ.marshal(cls(data=value)), True, apply).data, value)
+            with self.subTest(hint=hint):
+                cls = holder(hint)
+                self.assertEqual(validated(cls, writ.marshal(cls(data=value))).data, value)
 
     def test_changed_values_are_refused(self) -> None:
         special = create_model("Special", __base__=Profile)
@@ -109,7 +107,7 @@ class JsonFields(unittest.TestCase):
     def test_bad_input_has_a_path(self) -> None:
         for hint, item in (pydantic.PositiveInt, "0"), (float, "9007199254740993"), (float, '"NaN"'), (float, '"-inf"'):
             with self.assertRaises(writ.Invalid) as caught:
-                validated(holder(Page[hint]), wire(f'{{"items":[1,{item}]}}'), True)
+                validated(holder(Page[hint]), wire(f'{{"items":[1,{item}]}}'))
             self.assertIn("data.items.1", str(caught.exception.result))
 
     def test_infinity_is_valid_if_it_can_be_stored(self) -> None:
@@ -118,11 +116,11 @@ class JsonFields(unittest.TestCase):
             high: float = math.inf
 
         for low, stored in ('"nan"', '"NaN"'), ("1", "1.0"):
-            self.assertEqual(text_of(validated(holder(Limits), wire(f'{{"low":{low}}}'), True)), f'{{"low":{stored}}}')
+            self.assertEqual(text_of(validated(holder(Limits), wire(f'{{"low":{low}}}'))), f'{{"low":{stored}}}')
 
     def test_omitted_fields_stay_unset(self) -> None:
         cls = holder(Profile)
-        message = validated(cls, writ.marshal(cls(data=Profile(city=None))), True, True)
+        message = validated(cls, writ.marshal(cls(data=Profile(city=None))))
         self.assertEqual(message.data.model_dump(exclude_unset=True), {"city": None})
         message.data.tags.append("vip")
         self.assertEqual(text_of(message), '{"city":null,"tags":["vip"]}')
@@ -135,7 +133,7 @@ class JsonFields(unittest.TestCase):
         self.assertEqual(text_of(message), f'{{"newer":1.50,"id":"{message.data.id}","day":"{message.data.day}"}}')
 
         cls = create_model("Box", data=(Annotated[Generated, 1, writ.AsJson], Field(default_factory=Generated)))
-        app = writ.App("boxes.v1", strict=True)
+        app = writ.App("boxes.v1")
 
         @app.kind("box", cls).command
         def touch(c: writ.Context, s: cls, cmd: Text) -> cls:
@@ -184,8 +182,7 @@ class JsonFields(unittest.TestCase):
         ]:
             with self.subTest(hint=hint), warnings.catch_warnings(), self.assertNoLogs("writ"):
                 warnings.simplefilter("error")
-                for apply in False, True:
-                    self.assertEqual(validated(holder(hint), wire(text), True, apply).data, value)
+                self.assertEqual(validated(holder(hint), wire(text)).data, value)
                 self.assertEqual(writ.decode(holder(hint), {"data": json.loads(text)}).data, value)
 
     def test_unknown_keys_are_kept_unless_removed(self) -> None:
@@ -202,7 +199,7 @@ class JsonFields(unittest.TestCase):
                 self.assertEqual(text_of(message), '[{"city":"Ulm"}]')
             message.data = None
             self.assertEqual(text_of(message), "")
-        self.assertEqual(text_of(validated(holder(list[Profile]), wire(stored), True)), '[{"city":"Bonn"}]')
+        self.assertEqual(text_of(validated(holder(list[Profile]), wire(stored))), '[{"city":"Bonn"}]')
 
     def test_a_state_with_unknown_keys_can_be_read_and_changed(self) -> None:
         cls, app = holder(list[Profile]), writ.App("a.v1")
@@ -271,10 +268,11 @@ def line(**values: object) -> Line:
 
 
 class Validators(unittest.TestCase):
-    def test_field_by_field(self) -> None:
+    def test_a_running_command_is_corrected_field_by_field(self) -> None:
         sent = build(Order, {"lines": [line(percent=900, title="R&D", card="12345678", count=2), line(percent=1)]})
-        with self.assertWarnsRegex(RuntimeWarning, "Line change title"):
-            first, second = validated(Order, writ.marshal(sent), True, True).lines
+        self.assertRaisesRegex(writ.Invalid, "lines.title", validated, Order, writ.marshal(sent))
+        with self.assertWarnsRegex(RuntimeWarning, "title stays as it was sent"):
+            first, second = reapproved(sent).lines
         self.assertEqual(vars(second), dict(percent=50, title="R&D", side="buy", card="12345678", count=2))
         self.assertEqual((first._double, second._double), (2, 100))
         self.assertEqual(first.model_fields_set, {"percent", "title", "side", "count"})
@@ -283,10 +281,9 @@ class Validators(unittest.TestCase):
         for hint, sent, result in (float, 900.0, 50), (Decimal, Decimal(900), 50), (Side, Side.BUY, "sell"):
             correct = AfterValidator(lambda value: result if value == sent else value)
             cls = create_model("Limited", v=(Annotated[hint, 1, correct], ...))
-            self.assertEqual(validated(cls, writ.marshal(build(cls, {"v": sent})), True, True).v, result)
+            self.assertEqual(validated(cls, writ.marshal(build(cls, {"v": sent}))).v, result)
 
     def test_a_client_reads_what_is_stored(self) -> None:
-        writ.App("a.v1", apply_validators=True).kind("line", Line)
         for stored, derived in (line(percent=900, title="R&amp;D"), 100), (line(percent=1, card="5678"), 0):
             data = writ.marshal(stored) + b"\x78\x01"
             read = writ.decode(Line, {"@type": "Line", "value": json.loads(writ._json.encode(data))})
@@ -294,7 +291,7 @@ class Validators(unittest.TestCase):
 
     def test_steps_get_the_approved_command_and_an_undo_its_own_values(self) -> None:
         add, place = (create_model(name, n=(Annotated[Percent, 1], 0)) for name in ("Add", "Place"))
-        app = writ.App("a.v1", strict=True, apply_validators=True)
+        app = writ.App("a.v1")
         logs = app.kind("log", Text)
 
         @logs.command
@@ -314,10 +311,10 @@ class Validators(unittest.TestCase):
             self.assertRaisesRegex(writ.RejectedError, "SAW_50", runtime.call, saga, "a", build(place, {"n": 900}))
             self.assertEqual(runtime.get(logs, "b").data, " 50 800")
 
-    def test_an_excluded_field_warns(self) -> None:
+    def test_an_excluded_field_is_refused(self) -> None:
         app = writ.App("a.v1")
         app.message(create_model("Login", digest=(Annotated[str, 1, Field(exclude=True)], "")))
-        self.assertWarnsRegex(RuntimeWarning, "Login.digest has exclude=True", app.manifest)
+        self.assertRaisesRegex(TypeError, "Login.digest has exclude=True", app.manifest)
 
 
 if __name__ == "__main__":

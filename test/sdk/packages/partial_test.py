@@ -8,7 +8,7 @@ import writ
 from pydantic import BaseModel, Field
 from writ.testing import World
 
-app = writ.App("users.v1", strict=True)
+app = writ.App("users.v1")
 
 
 # [START patch]

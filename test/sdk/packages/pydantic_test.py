@@ -30,9 +30,9 @@ def model(name, hints, defaults=None, **config):
     return type(name, (BaseModel,), body)
 
 
-def storing(cls, strict=True):
+def storing(cls):
     """Returns an app, a kind, and a command that becomes the state and the reply."""
-    app = writ.App("types.v1", strict=strict)
+    app = writ.App("types.v1")
     boxes = app.kind("box", cls)
 
     @boxes.command
@@ -127,20 +127,34 @@ class DataclassTest(unittest.TestCase):
         cls = self.declare("M", {"v": TypeAliasType("numbered", Annotated[int, 1]) | None})
         self.assertRaisesRegex(TypeError, "put None inside", storing, cls)
 
-    def test_annotated_default_warns_and_does_not_apply(self):
+    def test_annotated_default_is_refused(self):
         cls = self.declare("M", {"v": Annotated[uuid.UUID, 1, Field(default_factory=uuid.uuid4)]})
-        self.assertWarnsRegex(RuntimeWarning, "M.v reads as", storing(cls)[0].manifest)
+        self.assertRaisesRegex(TypeError, "M.v reads as", storing(cls)[0].manifest)
         self.assertEqual(writ.decode(cls, {"@type": "M", "value": ""}).v.int, 0)
 
-    def test_mask_behind_an_alias(self):
-        def mask(card):
-            if len(card) != 16:
-                raise ValueError("needs 16 digits")
-            return card[-4:]
+    def test_an_error_names_its_field(self):
+        def lowercase(text):
+            if text != text.lower():
+                raise ValueError("must be in lowercase")
+            return text
 
-        cls = self.declare("M", {"card": Annotated[str, 1, Field(alias="pan"), pydantic.AfterValidator(mask)]})
-        with self.assertWarnsRegex(RuntimeWarning, "masked"):
-            writ._validation.validated(cls, writ.marshal(cls(pan="4" * 16)), strict=False)
+        hints = {
+            "amount": Annotated[int, 1, Field(ge=0, alias="sum")],
+            "codes": Annotated[list[Annotated[str, pydantic.AfterValidator(lowercase)]], 2],
+        }
+        inner = self.declare("TopUp", hints)
+        outer = self.declare("Batch", {"first": Annotated[inner | None, 1]})
+        for values, field, problem in [
+            ({"amount": -1, "codes": []}, "amount", "Input should be greater than or equal to 0"),
+            ({"amount": 1, "codes": ["a", "B"]}, "codes", "must be in lowercase"),
+        ]:
+            for prefix, message in (
+                ("", build(inner, values)),
+                ("first.", build(outer, {"first": build(inner, values)})),
+            ):
+                with self.assertRaises(writ.Invalid) as caught:
+                    writ._validation.validated(type(message), writ.marshal(message))
+                self.assertEqual(caught.exception.args, (prefix + field, problem))
 
 
 class Tree(BaseModel):
@@ -169,17 +183,17 @@ class ModelTest(DataclassTest):
         self.assertRaisesRegex(TypeError, "a dict", storing, model("M", {}, extra="allow"))
 
     def test_changed_copy(self):
-        app = writ.App("types.v1", strict=True)
+        app = writ.App("types.v1")
 
         @app.kind("leaf", Leaf).command
         def put(c: writ.Context, s: Leaf, cmd: Leaf) -> Leaf:
             return s.model_copy(update={"n": cmd.n})
 
-        self.assertRaisesRegex(Exception, "changed copy", World(app).call, put, "a", Leaf(n=1))
+        self.assertRaisesRegex(Exception, "not stored", World(app).call, put, "a", Leaf(n=1))
 
 
 class SkippedTest(unittest.TestCase):
-    def test_warning(self):
+    def test_validators_that_cannot_run_are_refused(self):
         def checked(declare):
             return declare("M", {"n": Annotated[int, 1]}, {"check": pydantic.field_validator("n")(lambda n: n)})
 
@@ -190,7 +204,7 @@ class SkippedTest(unittest.TestCase):
             plain("M", {"n": Annotated[PositiveInt | None, 1]}),
             model("M", {"a": Annotated[int, 1, Field(alias="b")], "b": Annotated[int, 2]}),
         ]:
-            self.assertWarnsRegex(RuntimeWarning, "validators of M are skipped", storing(cls)[0].manifest)
+            self.assertRaisesRegex(TypeError, "validators of M cannot run", storing(cls)[0].manifest)
 
 
 if __name__ == "__main__":

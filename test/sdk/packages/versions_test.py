@@ -393,7 +393,7 @@ class Patches(unittest.TestCase):
         for mark in writ.AsJson, writ.AsJson(partial=True):
             patch = message("Patch", data=(Profile | None, writ.AsJson(partial=True)))
             event, state = message("Patched", data=(Profile | None, mark)), state_of(Profile)[0]
-            app = writ.App("a.v1", strict=True, apply_validators=True)
+            app = writ.App("a.v1")
             users, logs = app.kind("user", state), app.kind("log", Text)
 
             @users.command

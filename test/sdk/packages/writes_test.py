@@ -34,10 +34,10 @@ class Outcome(NamedTuple):
 
 
 def handle(hint: object, stored: str, sent: object, change: Callable[[Any, Any], object], times: int = 1) -> Outcome:
-    """Runs a handler of a strict app, whose state has two JSON fields."""
+    """Runs a handler whose state has two JSON fields."""
     field = hint | None, writ.AsJson
     state, command = message("State", data=field, beside=field), message("Put", data=field)
-    app = writ.App("a.v1", strict=True)
+    app = writ.App("a.v1")
 
     @app.kind("box", state).command
     def put(c: writ.Context, s: state, cmd: command) -> writ.Empty:

@@ -338,7 +338,7 @@ def lent(c: Context, b: Box, a: writ.Answer[Take, Total]) -> None:
         b.notes.append(f"{c.source.id} gave {a.request.n}, has {a.reply.sum}")
 
 
-@box.saga(deadline=timedelta(hours=1))
+@box.saga(deadline=timedelta(hours=1), returns_view=True)
 def collect(c: Context, b: Box, cmd: Collect) -> Next[Box]:
     requests = [take.call(id, Take(1), undo=add.call(id, Add(1, ""))) for id in cmd.boxes]
     return writ.gather(requests, taken).label(cmd.label).deadline(timedelta(milliseconds=cmd.deadline_ms))

@@ -3,7 +3,7 @@
 import enum
 import pickle
 import unittest
-from dataclasses import dataclass, make_dataclass, replace
+from dataclasses import dataclass, replace
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from typing import Annotated
@@ -40,6 +40,7 @@ async def check():
 
 MISTAKES = {
     "in place": lambda ctx, s: replace(s, n=1),
+    "returns_view": lambda ctx, s: Thing(7),
     "never ran": lambda ctx, s: bool(check()) and s,
     "the level": lambda ctx, s: ctx.log("since %s", ctx.time),
     "capital": lambda ctx, s: throw(writ.Reject("Not enough")),
@@ -56,7 +57,7 @@ def throw(error):
     raise error
 
 
-app = writ.App("kits.v1", strict=True)
+app = writ.App("kits.v1")
 things = app.kind("thing", Thing)
 things.index("n")
 
@@ -71,11 +72,6 @@ def put(ctx: writ.Context, s: Thing, cmd: Thing) -> Thing:
 @things.command
 def err(ctx: writ.Context, s: Thing, cmd: c.Label) -> Thing:
     return MISTAKES[cmd.label](ctx, s)
-
-
-@things.command
-def take(ctx: writ.Context, s: Thing, cmd: writ.Empty) -> Thing:
-    return Thing(7)
 
 
 def conform(t, w):
@@ -134,15 +130,6 @@ class Kits(unittest.TestCase):
             self.assertEqual(runtime.ids(things, writ.Selection(index="n", start="-5")), ["c", "b", "a"])
             full.n = 13
             self.assertRaisesRegex(writ.NotExecutedError, "INVALID.*unlucky", runtime.call, put, "a", full)
-
-    def test_a_new_reply_and_a_frozen_state_only_warn(self):
-        with self.assertWarnsRegex(RuntimeWarning, "returns_view"):
-            self.assertEqual(World(app).call(take, "a", writ.Empty()), Thing(7))
-        frozen = make_dataclass("Frozen", [("n", Annotated[int, 1])], frozen=True)
-        self.assertWarnsRegex(RuntimeWarning, "frozen=True", writ.App("frozen.v1").kind, "frozen", frozen)
-
-    def test_clients_run_constructors(self):
-        self.assertRaisesRegex(ValueError, "unlucky", writ.decode, Thing, {"@type": "kits.v1.Thing", "value": "CA0="})
 
     def test_a_handler_can_check_a_calendar(self):
         writ.check_calendar("0 0 * * MON-FRI")

@@ -6,7 +6,6 @@ import threading
 import traceback
 import unittest
 import uuid
-import warnings
 from dataclasses import replace
 from datetime import timedelta
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -111,30 +110,38 @@ class SagasTest(unittest.TestCase):
 
     def test_undo_without_return(self):
         forgetful = Mock(call=lambda *args, call=order.refunds.call: call(*args) and None)
-        with patch("order.refunds", forgetful), self.assertRaisesRegex(AssertionError, "return the request"):
+        with patch("order.refunds", forgetful), self.assertRaisesRegex(AssertionError, "never sent"):
             with Runtime(app, sink_functions=True) as runtime:
                 runtime.answer(shipments, Mock(side_effect=writ.Reject("NO_ROAD")))
                 begin(runtime)
 
     def test_reply_with_a_copy(self):
-        copying = writ.App("copying.v1")
+        def fill_and_reply(**options):
+            copying = writ.App("copying.v1")
 
-        @copying.kind("stock", Stock).saga()
-        def fill(c: writ.Context, s: Stock, cmd: Cancel) -> writ.Next[Stock]:
-            return fill.finish(replace(s, count=1))
+            @copying.kind("stock", Stock).saga(**options)
+            def fill(c: writ.Context, s: Stock, cmd: Cancel) -> writ.Next[Stock]:
+                return fill.reply_now(replace(s, count=1), writ.sleep(timedelta(seconds=1), woken))
 
-        with self.assertWarnsRegex(RuntimeWarning, "not stored"), Runtime(copying) as runtime:
-            runtime.call(fill, "a", Cancel())
+            @fill.step
+            def woken(c: writ.Context, s: Stock, _: writ.Empty) -> writ.Next[Stock]:
+                return fill.finish(replace(s, count=2))
+
+            with Runtime(copying) as runtime:
+                reply = runtime.call(fill, "a", Cancel())
+                runtime.finish_sagas()
+                return reply
+
+        self.assertEqual(fill_and_reply(returns_view=True).count, 1)
+        with self.assertRaises(writ.NotExecutedError) as caught:
+            fill_and_reply()
+        self.assertIn("use saga(returns_view=True)", str(caught.exception.__cause__))
 
     def test_unsent_request(self):
-        with warnings.catch_warnings(record=True) as caught, Runtime(app, sink_functions=True) as runtime:
-            warnings.simplefilter("always", RuntimeWarning)
-            runtime.answer(shipments, Mock(side_effect=writ.Reject("NO_ROAD")))
-            self.assertRaises(writ.RejectedError, begin(runtime).reply)
-            self.assertEqual(caught, [])
+        with self.assertRaises(writ.NotExecutedError) as caught, Runtime(app) as runtime:
             with patch("order.place", Mock(cancel=lambda c: charges.call(c.id, Charge(1, "visa")))):
                 runtime.call(cancel, "o1", Cancel())
-            self.assertRegex(str(caught[0].message), "Cancel made a request .*Charge that is never sent")
+        self.assertRegex(str(caught.exception.__cause__), "Cancel made a request .*Charge that is never sent")
 
     def test_retry_and_reason(self):
         with Runtime(app, sink_functions=True) as runtime:

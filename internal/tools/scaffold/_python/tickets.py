@@ -34,7 +34,7 @@ class Guest:
     tickets: Annotated[int, 1]
 
 
-app = writ.App("tickets.v1", strict=True, plain_decimals=True, apply_validators=True, reuse_threads=True)
+app = writ.App("tickets.v1", reuse_threads=True)
 shows = app.kind("show", Show)
 guests = app.kind("guest", Guest)
 

@@ -1,11 +1,9 @@
 """What a worker does when it starts. Its main program has no guard, so multiprocessing runs it again."""
 
-import decimal
 import multiprocessing
 import os
 import socket
 import threading
-import warnings
 
 import writ
 
@@ -14,13 +12,6 @@ app.kind("box", writ.Empty)
 unused = socket.socket()
 unused.bind(("127.0.0.1", 0))
 nodes = [f"http://127.0.0.1:{unused.getsockname()[1]}"]
-
-
-def warns():
-    with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always")
-        app.start(nodes).stop()
-    return any("rounding" in str(warning.message) for warning in caught)
 
 
 def use_processes():
@@ -34,10 +25,5 @@ def use_processes():
 
 
 if __name__ == "__main__":
-    assert not warns()
-    decimal.getcontext().rounding = decimal.ROUND_HALF_UP
-    assert warns()
-    decimal.DefaultContext.rounding = decimal.ROUND_HALF_UP
-    assert not warns()
     threading.Thread(target=use_processes).start()
 app.run(nodes)
