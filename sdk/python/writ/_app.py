@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Literal, cast
 
 from . import _protocol as wire
-from ._canonical import canonical_entries, sorted_entries
+from ._canonical import canonical_entries
 from ._checks import check_result
 from ._codec import unmarshal
 from ._context import Changes, Context, Refusal
@@ -25,7 +25,7 @@ from ._jsonfield import step as json_step
 from ._kind import Kind, SinkDefaults, check_always_on, seconds
 from ._limits import Limits
 from ._mistakes import Unawaited, Unsent
-from ._protos import former_proto_files, proto_files
+from ._protos import proto_files
 from ._rebuilt import marshal_over
 from ._retry import Cluster, log
 from ._runner import Runner
@@ -117,7 +117,12 @@ class App:
         types, inputs = self._types(), [cls for kind in self._kinds.values() for cls in kind._inputs]
         check_messages(types.values())
         check_inputs(declared_types(self.name, inputs).values())
-        return self._manifest(canonical_entries, proto_files(self.name, types))
+        kinds = [
+            {**kind._options, **{section: canonical_entries(entries) for section, entries in kind._lists.items()}}
+            for _, kind in sorted(self._kinds.items())
+        ]
+        protos = proto_files(self.name, types)
+        return json.dumps(dict(app=self.name, protos=protos, emits_to=self._emits_to, kinds=kinds), sort_keys=True)
 
     def run(
         self,
@@ -166,26 +171,13 @@ class App:
         self._names = set(types)
         return types
 
-    def _manifests(self) -> list[str]:
-        """Returns the manifest, and then those that versions 0.5.0 and 0.4.0 wrote for the same code."""
-        protos = former_proto_files(self.name, self._types())
-        former = [self._manifest(sorted_entries, protos), self._manifest(list, protos)] if protos else []
-        return list(dict.fromkeys([self.manifest(), *former]))
-
-    def _manifest(self, arrange: Callable[[list[object]], list[object]], protos: dict[str, str]) -> str:
-        kinds = [
-            {**kind._options, **{section: arrange(entries) for section, entries in kind._lists.items()}}
-            for _, kind in sorted(self._kinds.items())
-        ]
-        return json.dumps(dict(app=self.name, protos=protos, emits_to=self._emits_to, kinds=kinds), sort_keys=True)
-
     def _write_manifest(self) -> bool:
         """Gives the manifest to "writ deploy", and reports whether that has asked for it."""
         if not os.environ.get("WRIT_PRINT_MANIFEST"):
             return False
         try:
             Path(os.environ["WRIT_MANIFEST_FILE"]).write_text(self.manifest() + "\n")
-        except KeyError, OSError:  # writ is of version 0.4.0, or outside this container
+        except KeyError, OSError:  # writ runs outside this container
             print(self.manifest(), flush=True)
         return True
 
@@ -205,7 +197,7 @@ class App:
         arithmetic = decimal.getcontext().copy()  # a new thread would get the default one
         runner = Runner(self._function_for, loop, self._reuse_threads, arithmetic)
         run_task = functools.partial(self._run_task, arithmetic=arithmetic)
-        return Worker(cluster, self.name, self._manifests(), run_task, runner, limits)
+        return Worker(cluster, self.name, self.manifest(), run_task, runner, limits)
 
     def _check_functions(self) -> None:
         in_worker = {name for kind in self._kinds.values() for name in kind._worker_sinks}

@@ -4,13 +4,9 @@ import json
 from collections.abc import Iterable
 
 
-def sorted_entries(entries: Iterable[object]) -> list[object]:
-    return sorted(entries, key=lambda entry: json.dumps(entry, sort_keys=True))
-
-
 def canonical_entries(entries: Iterable[object]) -> list[object]:
-    """Is like sorted_entries, and also sorts the lists and settings within the entries."""
-    return sorted_entries(_canonical("", entry) for entry in entries)
+    """Sorts the entries, and the lists and settings within them."""
+    return sorted((_canonical("", entry) for entry in entries), key=lambda entry: json.dumps(entry, sort_keys=True))
 
 
 def _canonical(name: str, value: object) -> object:

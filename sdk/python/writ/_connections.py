@@ -1,4 +1,4 @@
-"""Keeps one connection to each node, and offers them one manifest."""
+"""Keeps one connection to each node."""
 
 import ssl
 import threading
@@ -42,8 +42,6 @@ class Connections:
         self._links: set[Link] = set()  # those that are served, including duplicates
         self._dialing: set[Node] = set()
         self._views: dict[str, _View] = {}  # by the id of each connected node
-        self.quiet = False
-        """Suppresses the warning that the manifest is not current."""
         for node in cluster.nodes:
             self._dial(node, "", node.host)
         threading.Thread(target=self._search, daemon=True).start()
@@ -168,7 +166,7 @@ class Connections:
                 if duplicate:
                     link.signal("leave")
                 else:
-                    self._start_reports(link, first.get("reports", False), first.get("renewals", False))
+                    self._start_reports(link, first.get("renewals", False))
                 self._serve(node, link, first, None if duplicate else id)
         finally:
             self._calls.detach(link)
@@ -177,13 +175,13 @@ class Connections:
                 if not duplicate:
                     del self._views[id]
 
-    def _start_reports(self, link: Link, reads_room: bool, renews: bool) -> None:
+    def _start_reports(self, link: Link, renews: bool) -> None:
         """Tells a node of the free places, a stop and a new token, at each change. A slow node delays no other."""
         link.reported["renew"] = {"type": "renew", "token": link.token}
 
         def report() -> None:
             with link.reporting:
-                if reads_room and (room := self._calls.limits.frame(link)):
+                if room := self._calls.limits.frame(link):
                     link.report(room)
                 if self.stopped():
                     link.report({"type": "leave", "stay": self._needs_nodes()})
@@ -203,7 +201,7 @@ class Connections:
     def _serve(self, node: Node, link: Link, frame: Frame, id: str | None) -> None:
         """Answers a node's frames. id is None for a second connection to the same node."""
         idle, refusal = 0, ""
-        name, takeovers = frame.get("node", ""), frame.get("takeovers", False)
+        name = frame.get("node", "")
 
         def status() -> dict[str, object]:
             return self._calls.status(link, name, reaches_all=not self._missing())
@@ -216,16 +214,13 @@ class Connections:
                         self._views[id] = view
                     for listed, its_id in view.nodes.items():
                         self._dial(listed, its_id, link.server_name)
-                if takeovers:
-                    orphans = self._calls.orphans()
-                    link.send(encode_frame({"type": "pong", "status": status() | {"orphans": orphans}}))
-                else:
-                    link.signal("pong")
+                orphans = self._calls.orphans()
+                link.send(encode_frame({"type": "pong", "status": status() | {"orphans": orphans}}))
                 if frame.get("reason", "") not in ("", refusal):
                     log.warning("writ: %s does not accept the new token yet: %s", node.url, frame["reason"])
                 refusal = frame.get("reason", "")
                 idle = 0 if frame.get("current") else idle + 1
-                if idle == 2 and not self.quiet and not self.stopped():
+                if idle == 2 and not self.stopped():
                     log.warning(
                         'writ: %s sends no tasks, because this version is not current: run "writ deploy"', node.url
                     )
@@ -240,7 +235,7 @@ class Connections:
             elif frame.get("type") == "claim":
                 self._calls.claim(link, frame)
             elif frame.get("type") in ("unwanted", "fetch", "release"):
-                if not self._calls.obey(link, frame) and takeovers:
+                if not self._calls.obey(link, frame):
                     link.send(encode_frame({"type": "gone", "number": frame["number"], "status": status()}))
             elif frame.get("type") == "dismiss":
                 self._calls.dismiss(frame)

@@ -216,8 +216,6 @@ class Context:
         if deadline is not None:
             if not isinstance(deadline, (datetime, timedelta)):
                 raise TypeError(f"the deadline is a {type(deadline).__name__}: give a datetime or a timedelta")
-            if not self._task.get("deadlines"):
-                raise ValueError("a deadline needs a request to a sink, and nodes of version 0.6.0 or later")
             at = self.time + deadline if isinstance(deadline, timedelta) else deadline
             emission["deadline"] = max(1, wire.micros(at))
         if new_chain:
@@ -341,14 +339,10 @@ class Context:
 
     def _page_before(self, table: str, start: bytes, end: bytes | None) -> wire.Page:
         """Returns a page that covers the keys just below end."""
-        pages = [page for page in self._task.get("pages", []) if page["table"] == table]
-        for page in pages:
+        for page in self._task.get("pages", []):
             reaches = "to" not in page or end is not None and end <= page["to"]
-            if reaches and (end is None or page.get("from", b"") < end):
+            if page["table"] == table and reaches and (end is None or page.get("from", b"") < end):
                 return page
-        for page in sorted(pages, key=lambda page: page.get("from", b"")):  # a node of 0.4.0 reads only forwards
-            if page.get("from", b"") <= start < page.get("to", b""):
-                start = page["to"]
         self._abort({"table": table, "from": start, "reverse": True, **({} if end is None else {"to": end})})
 
     def _page(self, table: str, key: bytes) -> wire.Page:

@@ -35,7 +35,6 @@ from ._steps import (
     duration,
     record_next,
     record_undo,
-    require_saga_trees,
 )
 from ._validation import reapproved, validated
 
@@ -484,7 +483,6 @@ class Saga[S, C, R](Command[S, C, R]):
         """
         if c._step["message"]["type"] != self._name:
             raise TypeError(f"only the handlers of the saga {self._name} can ask for its results")
-        require_saga_trees(c, "results")
         classes = {full_name(cls, c._package).rpartition(".")[2]: cls for cls in replies}
 
         def decode(reply: wire.Packed) -> M:

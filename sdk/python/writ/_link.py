@@ -36,12 +36,9 @@ class Frame(TypedDict, total=False):
     ticket: str
     fence: int
     done: list[int]
-    takeovers: bool
-    reports: bool
     renewals: bool
     forget: bool
     announce: bool
-    may_skip: bool
     reason: str
 
 

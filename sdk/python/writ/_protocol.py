@@ -97,8 +97,6 @@ class Task(TypedDict, total=False):
     state: bytes
     pages: list[Page]
     steps: list[Step]
-    deadlines: bool
-    saga_trees: bool
 
 
 class Call(TypedDict, total=False):

@@ -1,6 +1,7 @@
 """Writes the .proto files of a manifest.
 
-The options of writ.schema.v1 stand in comments that begin with "writ". Version 0.6.0 and later compile their content.
+The options of writ.schema.v1 stand in comments that begin with "writ", whose content a node compiles. Another spelling
+would change the hash of every deployed manifest.
 """
 
 import enum
@@ -10,14 +11,6 @@ from ._schema import Field, Type, fields, full_name
 
 _WELL_KNOWN = {"timestamp": "google.protobuf.Timestamp", "duration": "google.protobuf.Duration"}
 _HEADER = '/*writ import "writ/schema/v1/options.proto"; option (.writ.schema.v1.declares_types) = true; */'
-
-
-def former_proto_files(package: str, classes: dict[str, type]) -> dict[str, str] | None:
-    """Returns the files that libraries before 0.6.0 wrote, or None if they could not run these declarations."""
-    declared = (f for cls in classes.values() if not issubclass(cls, enum.IntEnum) for f in fields(cls).values())
-    if any(f.required or f.json or f.type.former_names or f.type.default for f in declared):
-        return None
-    return {path: re.sub(r"/\*writ [^*]*\*/", "", text) for path, text in proto_files(package, classes).items()}
 
 
 def proto_files(package: str, classes: dict[str, type]) -> dict[str, str]:

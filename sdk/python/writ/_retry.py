@@ -219,7 +219,7 @@ class Call[T]:
             self._index = self._cluster.nodes.index(node)
 
     def check_subject(self, response: Response) -> None:
-        """Raises TransportError if the response belongs to another request. A node of 0.4.0 does not say."""
+        """Raises TransportError if the response belongs to another request."""
         if response.entity and (unquote(response.entity), unquote(response.key or "")) != self.request.subject:
             raise TransportError(ValueError("the response belongs to another request"), sent=True)
 
@@ -273,9 +273,6 @@ class Call[T]:
             self.unanswered()
             detail = f"{self._cluster.nodes[self._index].url} answered with status {response.status}, but not as Writ"
             return self._retry(("", detail, {}), response.status >= 500 or response.status in (408, 429))
-        if str(body.get("detail")).startswith('parameter "encoding"'):
-            detail = f"{self._cluster.nodes[self._index].url} is of version 0.4.0: upgrade the nodes before the library"
-            return self._retry(("NOT_EXECUTED", detail, {}), True)
         if body.get("rejected"):
             self._answered()
             raise self._describe(stored_error(body))

@@ -46,9 +46,6 @@ class _Frame(TypedDict, total=False):
     error: _Error
     call: wire.Call
     pending: bool
-    sink_functions: bool
-    setup: bool
-    must_finish: bool
 
 
 class Started[R]:
@@ -99,13 +96,7 @@ class Runtime:
         self._in, self._out = cast(IO[bytes], self._process.stdout), cast(IO[bytes], self._process.stdin)
         self.time: datetime
         """The virtual time."""
-        first = self._request({"manifest": manifest, "sink_functions": sink_functions, **self._exploration})
-        if sink_functions and not first.get("sink_functions"):
-            self.close()
-            raise RuntimeError(f"{argv[0]} cannot run sink functions: use version 0.6.0 or later")
-        if missing := [name for name, on in self._exploration.items() if on and not first.get(name)]:
-            self._wait()
-            raise RuntimeError(f"{argv[0]} lacks the option {missing[0]}: use version 0.7.0 or later")
+        self._request({"manifest": manifest, "sink_functions": sink_functions, **self._exploration})
 
     def __enter__(self) -> Runtime:
         return self

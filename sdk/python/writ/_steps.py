@@ -243,20 +243,12 @@ def wait(step: Step[M, R], *, timeout: timedelta | None = None) -> Next[R]:
     return Next({"action": "wait", "duration": limit, "then": _name(step, Step)}, (step,))
 
 
-def require_saga_trees(c: Context, what: str) -> None:
-    if not c._task.get("saga_trees"):
-        raise RuntimeError(f"{what} needs nodes of version 0.7.0 or later")
-
-
 def record_next(c: Context, state: object, returned: object, returns_view: bool) -> None:
     if not isinstance(returned, Next):
         raise TypeError(f"a step returned a {type(returned).__name__}: return request.then(step) or saga.finish(reply)")
     for handler in returned._handlers:
         if handler._saga != c._step["message"]["type"]:
             raise TypeError(f"{handler._name} belongs to another saga, {handler._saga}")
-    for request in returned._wire.get("requests", []):
-        for option in request.keys() & {"own_undos", "undo_anyway", "give_up", "query"}:
-            require_saga_trees(c, option)
     if not returns_view and "delete" not in c._result:
         check_reply(returned._reply, state, c._stored, c._step["message"]["type"], "saga")
     c._result["next"] = returned._wire

@@ -92,7 +92,7 @@ class Worker:
         self,
         cluster: Cluster,
         app: str,
-        manifests: list[str],
+        manifest: str,
         run_task: Callable[[wire.Task, Callable[[], None]], list[wire.Result]],
         runner: Runner,
         limits: Limits,
@@ -100,10 +100,8 @@ class Worker:
         """Only the library calls this."""
         self._cluster, self._app, self._run_task, self._runner = cluster, app, run_task, runner
         self._limits = limits
-        self._manifests = manifests  # its own, and then those of earlier libraries
-        self._options = "&functions=1&types=1&takeovers=1&reports=1&strict=1"
-        self._options += "&library_version=" + quote(__version__)
-        self._connections: list[Connections] = []
+        self._hash = hashlib.sha256(manifest.encode()).hexdigest()
+        self._connections: Connections | None = None
         self._supervisor: threading.Thread | None = None
         self._stopping = False
         self._handling = threading.Lock()
@@ -128,7 +126,7 @@ class Worker:
     def ready(self) -> bool:
         """Whether the worker is connected to all live nodes, and its manifest is the current one."""
         alive = self._supervisor is not None and self._supervisor.is_alive()  # a fork inherits no threads
-        return alive and not self._stopping and any(connections.ready() for connections in self._connections)
+        return alive and not self._stopping and self._connections is not None and self._connections.ready()
 
     def stop(self) -> None:
         """Begins no more calls, finishes the tasks and the running calls, delivers their results, and disconnects."""
@@ -146,8 +144,8 @@ class Worker:
 
     def _begin_stop(self) -> None:
         self._stopping = True
-        for connections in self._connections:
-            connections.stop()
+        if self._connections:
+            self._connections.stop()
 
     def _run(self) -> None:
         _on_stop_signals(lambda *_: setattr(self, "_stopping", True))
@@ -168,24 +166,20 @@ class Worker:
 
     def _start(self) -> threading.Thread:
         probe = _serve_readiness(self, address) if (address := os.environ.get("WRIT_READY_ADDR")) else None
-        self._connections = [self._connect(self._manifests[0])]
-        self._supervisor = threading.Thread(target=self._supervise, args=(probe,), daemon=True)
+        name = quote(f"{socket.gethostname()}-{os.getpid()}")[-255:]
+        query = urlencode({"app": self._app, "manifest": self._hash, "name": name, "library_version": __version__})
+        query += "&functions=1&types=1&takeovers=1&reports=1&strict=1"
+        self._connections = Connections(self._cluster, query, self._work, Calls(self._call, self._limits))
+        self._supervisor = threading.Thread(target=self._supervise, args=(self._connections, probe), daemon=True)
         self._supervisor.start()
         return self._supervisor
 
-    def _connect(self, manifest: str) -> Connections:
-        name = quote(f"{socket.gethostname()}-{os.getpid()}")[-255:]
-        query = urlencode({"app": self._app, "manifest": hashlib.sha256(manifest.encode()).hexdigest(), "name": name})
-        return Connections(self._cluster, query + self._options, self._work, Calls(self._call, self._limits))
-
-    def _supervise(self, probe: ThreadingHTTPServer | None) -> None:
+    def _supervise(self, connections: Connections, probe: ThreadingHTTPServer | None) -> None:
         seen, ticks = -1, 0
         stuck, lost = round(_STUCK / _TICK), round((_STUCK + _INTERRUPT_TIME) / _TICK)
-        while not self._stopping or not all(connections.finished() for connections in self._connections):
+        while not self._stopping or not connections.finished():
             if self._stopping:
                 self._begin_stop()
-            else:
-                self._offer_former_manifest()
             self._watchdog.beat()
             self._runner.check()
             thread = self._handler_thread
@@ -203,33 +197,22 @@ class Worker:
             probe.shutdown()
             probe.server_close()
 
-    def _offer_former_manifest(self) -> None:
-        """While no offered manifest is current, offers the next one that an earlier library wrote for the same code."""
-        offered = self._connections
-        if len(offered) < len(self._manifests) and all(connections.outdated() for connections in offered):
-            self._connections = [*offered, self._connect(self._manifests[len(offered)])]
-            self._connections[-1].quiet = True
-        elif offered[-1].stopped() or any(connections.ready() for connections in offered[:-1]):
-            offered[-1].stop()
-            self._connections = offered[:-1] if offered[-1].finished() else offered
-        offered[0].quiet = any(connections.ready() for connections in offered[1:])
-
     def _work(self, link: Link, frame: Frame) -> None:
         results: list[list[wire.Result]] = []
-        end, may_skip = time.monotonic() + _FRAME_TIME, frame.get("may_skip", False)
+        end = time.monotonic() + _FRAME_TIME
         with self._handling:
             began = time.perf_counter()
             if frame.get("announce") and not self._debugged:  # the node would take a breakpoint for an endless loop
                 link.signal("started")
             try:
                 for task in frame.get("tasks", []):
-                    late = may_skip and results and time.monotonic() > end
+                    late = results and time.monotonic() > end
                     results.append([] if late else self._run_task(task, self._begin_step))
             finally:
                 self._handler_thread = None
                 self._watchdog.timer.set_handler(0)
             took = time.perf_counter() - began
-        link.send(encode_results(results, may_skip, took))
+        link.send(encode_results(results, may_skip=True, seconds=took))
 
     def _call(self, call: wire.Call, end: End) -> None:
         counted = self._watchdog.function(call["timeout"] / 1e6)

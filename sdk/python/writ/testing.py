@@ -184,7 +184,6 @@ class World:
         step["pending"] = [waiting for waiting in step["all_pending"] if waiting["name"] == m.cause]
         task: wire.Task = {"tenant": "default", "kind": m.kind, "id": m.id, "time": self._now, "steps": [step]}
         task["exists"], task["state"] = entity.state is not None, entity.state or b""
-        task["deadlines"] = task["saga_trees"] = True
         task["pages"] = [
             {
                 "table": table,
