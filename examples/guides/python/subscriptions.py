@@ -128,7 +128,7 @@ def bill_at(c: writ.Context, s: Subscription, cmd: BillAt) -> Subscription:
         writ.check_calendar(cmd.cron, cmd.zone)
     except ValueError as error:
         raise writ.Invalid("cron", str(error))
-    c.set_timer("renew", Renew(), cron=cmd.cron, zone=cmd.zone)
+    c.set_timer("renew", Renew(), cron=cmd.cron, zone=cmd.zone, catch_up="all")
     # [END cron]
     return s
 

@@ -38,7 +38,7 @@ def sell(c: writ.Context, s: Till, sale: Sale) -> Till:
 # [END journal]
 
 # [START schedule]
-tills.schedule("main", "close", Close(), cron="0 3 * * *", zone="Europe/Berlin")
+tills.schedule("main", "close", Close(), cron="0 3 * * *", zone="Europe/Berlin", catch_up="once")
 
 
 @tills.command_with(private=True)

@@ -11,6 +11,7 @@ import time
 import unittest
 import warnings
 from dataclasses import dataclass, make_dataclass, replace
+from datetime import timedelta
 from decimal import Decimal
 from queue import SimpleQueue
 from typing import Annotated
@@ -142,6 +143,15 @@ class Options(unittest.TestCase):
             self.assertRaisesRegex(ValueError, f"{option} .*remove the option", writ.App, "a.v1", **{option: False})
         users = writ.App("a.v1").kind("user", User)
         self.assertRaisesRegex(ValueError, "remove the option", users.sink, "s", User, User, {"plain_decimals": False})
+
+    def test_what_repeats_must_name_catch_up(self):
+        hour, users = timedelta(hours=1), writ.App("a.v1").kind("user", User)
+        for repeat in {"every": hour}, {"cron": "@daily"}, {"months": 1}:
+            with self.assertRaisesRegex(AssertionError, "'bill' repeats, so give it catch_up"):
+                call(User(), lambda c, s: c.set_timer("bill", s, **repeat) or s)
+            call(User(), lambda c, s: c.set_timer("bill", s, **repeat, catch_up="all") or s)
+        call(User(), lambda c, s: c.set_timer("single", s, after=hour) or s)
+        self.assertRaisesRegex(TypeError, "give it catch_up", users.schedule, "a", "bill", User(), every=hour)
 
     def test_plain_decimals(self):
         app = writ.App("plain.v1", plain_decimals=True)

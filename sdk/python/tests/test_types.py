@@ -70,7 +70,7 @@ class Types(unittest.TestCase):
                 kind.command_with(sources=names, routes=routes)(handler)
                 for name in names:
                     kind.sink(name, Price, Price, settings)
-                    kind.schedule("id", name, Price(1), cron="* * * * *", tenants=names)
+                    kind.schedule("id", name, Price(1), cron="* * * * *", tenants=names, catch_up="once")
             return app.manifest()
 
         self.assertEqual(manifest(1), manifest(-1))

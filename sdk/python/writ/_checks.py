@@ -80,7 +80,7 @@ def _check_timer(timer: wire.Timer) -> None:
         raise ValueError("every must be at least 1 ms, and months from 1 to 1200")
     if "anchor" in timer and not (months and 1700 <= wire.moment(timer["anchor"]).year <= 2261):
         raise ValueError("set anchor only with months, and to a year from 1700 to 2261")
-    if timer["catch_up"] not in ("once", "skip", "all", ""):
+    if timer["catch_up"] not in ("once", "skip", "all"):
         raise ValueError("catch_up must be once, skip or all")
     check_calendar(cron, timer["zone"])
 

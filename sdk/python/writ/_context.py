@@ -135,6 +135,16 @@ def encode_as(cls: type, message: object, purpose: Purpose = "any") -> bytes:
     return marshal_for(purpose, message)
 
 
+def checked_catch_up(timer: str, catch_up: CatchUp | None) -> CatchUp:
+    """Refuses a repeating timer without a choice. A default would either drop bills or multiply polls."""
+    if not catch_up:
+        choices = '"all" fires for each occurrence that an outage has missed, "skip" for the latest'
+        raise TypeError(
+            f'{timer!r} repeats, so give it catch_up: {choices}, and "once", the former default, for the oldest'
+        )
+    return catch_up
+
+
 def _address(kind: Named | str, id: str) -> wire.Address:
     return {"kind": kind if isinstance(kind, str) else kind.name, "id": _text("the id", id)}
 
@@ -235,7 +245,7 @@ class Context:
         months: int = 0,
         anchor: datetime | None = None,
         zone: str = "",
-        catch_up: CatchUp = "once",
+        catch_up: CatchUp | None = None,
     ) -> None:
         """Sets or replaces a timer. The message is a command to this entity, or an event to the kind and id in to.
 
@@ -247,8 +257,10 @@ class Context:
         - `anchor`: The time from which the months are counted, if that is not the first occurrence.
         - `zone`: The IANA time zone of the calendar. The default is UTC.
         - `catch_up`: After missed occurrences, fires for the oldest ("once"), the latest ("skip"), or "all".
+          A repeating timer needs it.
         """
-        timer: wire.Timer = {"after": wire.micros(after), "every": wire.micros(every), "catch_up": catch_up}
+        timer: wire.Timer = {"after": wire.micros(after), "every": wire.micros(every)}
+        timer["catch_up"] = checked_catch_up(name, catch_up) if every or cron or months else catch_up or "once"
         if not float(months).is_integer():
             raise ValueError(f"months is {months}: give a whole number")
         timer["cron"], timer["months"], timer["zone"] = str(cron), int(months), str(zone)

@@ -11,7 +11,19 @@ from typing import Literal, NamedTuple, cast
 
 from . import _protocol as wire
 from ._codec import marshal, received
-from ._context import Answer, CatchUp, Context, Deadline, Journal, Pending, Rejection, Table, encode_as, rejection_of
+from ._context import (
+    Answer,
+    CatchUp,
+    Context,
+    Deadline,
+    Journal,
+    Pending,
+    Rejection,
+    Table,
+    checked_catch_up,
+    encode_as,
+    rejection_of,
+)
 from ._cron import check_calendar
 from ._functions import Function, SinkFunction
 from ._json import decode
@@ -225,7 +237,7 @@ class Kind[S]:
         zone: str = "",
         every: timedelta | None = None,
         after: timedelta | None = None,
-        catch_up: CatchUp = "once",
+        catch_up: CatchUp | None = None,
         tenants: Sequence[str] = (),
     ) -> None:
         """Gives one entity a repeating timer that exists without any command having been sent.
@@ -235,9 +247,11 @@ class Kind[S]:
         - `every`: Repeats at this interval.
         - `after`: Shifts the intervals, which are counted from 1970-01-01 UTC.
         - `catch_up`: After missed occurrences, fires for the oldest ("once"), the latest ("skip"), or "all".
+          Every schedule needs it.
         - `tenants`: The tenants in which it runs. The default is "default".
         """
         check_calendar(cron, zone)
+        catch_up = checked_catch_up(name, catch_up)
         times = {"cron": cron, "zone": zone, **{k: seconds(v) for k, v in (("every", every), ("after", after)) if v}}
         sent = {"command": self._use(type(command)), "data": base64.b64encode(marshal(command)).decode()}
         self._add("schedules", dict(name=name, id=id, tenants=tenants, catch_up=catch_up.upper(), **times, **sent))

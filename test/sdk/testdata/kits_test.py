@@ -48,7 +48,8 @@ MISTAKES = {
     "emits_to": lambda ctx, s: ctx.emit("thingz", "a", Thing()) or s,
     "empty id": lambda ctx, s: ctx.emit("thing", "", Thing()) or s,
     "no handler": lambda ctx, s: ctx.set_timer("t", c.Item("", 0)) or s,
-    "no date": lambda ctx, s: ctx.set_timer("t", Thing(), cron="0 0 30 2 *") or s,
+    "no date": lambda ctx, s: ctx.set_timer("t", Thing(), cron="0 0 30 2 *", catch_up="all") or s,
+    "give it catch_up": lambda ctx, s: ctx.set_timer("t", Thing(), months=1) or s,
     "24 hours": lambda ctx, s: ctx.reply_later(timedelta(days=2)),
 }
 

@@ -53,7 +53,7 @@ class Spin:
 app = writ.App("meter.v1")
 meter = app.kind("meter", Meter)
 readings = meter.journal("readings", Reading)
-meter.schedule("clock", "often", Tick("tick"), every=timedelta(seconds=1), tenants=["shop é"])
+meter.schedule("clock", "often", Tick("tick"), every=timedelta(seconds=1), tenants=["shop é"], catch_up="once")
 meter.schedule("clock", "yearly", Tick("tick"), cron="0 3 1 1 *", zone="Europe/Berlin", catch_up="skip")
 
 
