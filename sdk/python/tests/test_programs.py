@@ -10,10 +10,13 @@ HERE = Path(__file__).parent
 
 
 class Programs(unittest.TestCase):
-    def check(self, name: str) -> None:
-        env = {**os.environ, "PYTHONPATH": str(HERE.parent)}
+    def check(self, name: str, **variables: str) -> None:
+        env = {**os.environ, **variables, "PYTHONPATH": str(HERE.parent)}
         done = subprocess.run([sys.executable, HERE / "programs" / name], env=env, capture_output=True, text=True)
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+
+    def test_inherited(self) -> None:
+        self.check("inherited.py", PYTHON_THREAD_INHERIT_CONTEXT="1")
 
     def test_locals(self) -> None:
         self.check("locals.py")

@@ -20,6 +20,7 @@ from ._checks import check_result
 from ._codec import unmarshal
 from ._context import Changes, Context, Refusal
 from ._functions import Function, failure
+from ._hints import bare
 from ._jsonfield import Readings
 from ._jsonfield import step as json_step
 from ._kind import Kind, SinkDefaults, check_always_on, seconds
@@ -94,14 +95,14 @@ class App:
             raise ValueError(f"the app already has a kind {name}")
         times = {k: seconds(v) for k, v in (("window", window), ("expire_idle", expire_idle)) if v is not None}
         options: dict[str, object] = {"purge_deleted": purge_deleted, "schema": schema, **times}
-        kind = Kind(self.name, name, state, options)
+        kind = Kind(self.name, name, bare(state), options)
         kind._sink_defaults = self._sink_defaults
         self._kinds[name] = cast(Kind[object], kind)
         return kind
 
     def message[S](self, cls: type[S]) -> type[S]:
         """Declares a message that no handler names, such as an event for a kind of another app."""
-        self._messages.add(cls)
+        self._messages.add(cls := bare(cls))
         return cls
 
     def foreign_command[S, R](self, kind: str, message: type[S], reply: type[R]) -> ForeignCommand[S, R]:

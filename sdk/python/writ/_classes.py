@@ -10,10 +10,13 @@ import inspect
 import itertools
 import sys
 import typing
+from annotationlib import Format
 from collections.abc import Callable, Container, Iterator, Mapping
 from datetime import date, datetime
 from types import MemberDescriptorType
 from typing import Annotated, NamedTuple, cast
+
+from ._hints import annotations_of, defined, expanded, is_alias, walk
 
 Default = Callable[[], object]
 _Path = list[str | int]
@@ -85,15 +88,14 @@ def first_problem(error: Exception) -> tuple[tuple[str | int, ...], str]:
 
 
 def resolve(hint: object, owner: type) -> object:
-    """Looks through a NewType, a "type" alias, a marker, and a quoted name that Python 3.10 leaves in list["Part"]."""
+    """Looks through a NewType, a "type" alias, a marker, and a quoted name in an alias, as in list["Part"]."""
     if isinstance(hint, str):
         hint = owner if hint == owner.__name__ else vars(sys.modules[owner.__module__]).get(hint, hint)
     if isinstance(hint, type):
         return _MARKERS.get(hint.__name__, hint) if _package(hint) == "pydantic" else hint
-    for attribute in ("__supertype__", "__value__"):
-        if hasattr(hint, attribute):
-            return resolve(getattr(hint, attribute), owner)
-    return hint
+    if is_alias(hint):
+        return resolve(expanded(hint), owner)
+    return resolve(hint.__supertype__, owner) if isinstance(hint, typing.NewType) else hint
 
 
 def unwrap(hint: object, owner: type) -> tuple[object, list[object]]:
@@ -111,20 +113,17 @@ def declares_rules(cls: type, ignored: Container[str]) -> bool:
     members = [member for base in cls.__mro__ for member in vars(base).values()]
     decorators = getattr(cls, "__pydantic_decorators__", None)  # pydantic moves them there when it reads a class
     return (
-        any(_has_rules(attribute.hint) for attribute in attributes(cls) if attribute.name not in ignored)
+        any(_is_rule(part) for a in attributes(cls) if a.name not in ignored for part in walk(a.hint))
         or any(type(member).__name__ == "PydanticDescriptorProxy" for member in members)
         or any(getattr(decorators, name, None) for name in ("field_validators", "model_validators"))
     )
 
 
-def _has_rules(hint: object) -> bool:
-    """Reports whether an annotation has a constraint or a validator for pydantic."""
-    if is_field_info(hint):
-        return bool(getattr(hint, "metadata", None))
-    cls = hint if isinstance(hint, type) else type(hint)
-    if _package(cls) in ("pydantic", "annotated_types"):
-        return True
-    return any(map(_has_rules, typing.get_args(getattr(hint, "__value__", hint))))
+def _is_rule(part: object) -> bool:
+    """Reports whether a part of an annotation is a constraint or a validator for pydantic."""
+    if is_field_info(part):
+        return bool(getattr(part, "metadata", None))
+    return _package(part if isinstance(part, type) else type(part)) in ("pydantic", "annotated_types")
 
 
 def _default(declared: object) -> Default | None:
@@ -147,11 +146,11 @@ def annotated_default(hint: object, owner: type) -> Default | None:
 def attributes(cls: type) -> list[Attribute]:
     if is_model(cls):
         return list(_model_attributes(cls))
-    hints, found = typing.get_type_hints(cls, include_extras=True), []
+    hints, found = annotations_of(cls), []
     for field in dataclasses.fields(cls):
         declared = field.default if is_field_info(field.default) and is_pydantic(cls) else field
         init = getattr(declared, "init", None) is not False
-        found.append(Attribute(field.name, hints[field.name], _default(declared), init))
+        found.append(Attribute(field.name, defined(hints[field.name]), _default(declared), init))
     return found
 
 
@@ -292,7 +291,9 @@ def obstacle(cls: type) -> str | None:
     if schemas:  # pydantic gives the class a signature that lacks some aliases
         constructor = functools.partial(getattr(cls, "__init__"), None)
     try:
-        inspect.signature(constructor).bind(**{str(alias_path(cls, name)[0]): None for name in given})
+        inspect.signature(constructor, annotation_format=Format.FORWARDREF).bind(
+            **{str(alias_path(cls, name)[0]): None for name in given}
+        )
     except TypeError:
         return needs_more
     return None

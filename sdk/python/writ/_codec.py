@@ -8,6 +8,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple, cast
 
 from ._classes import build, is_record, keeps_extras
+from ._hints import bare
 from ._jsonfield import JsonField, Original, Purpose, Use, step
 from ._jsonmerge import Source
 from ._jsontext import JsonError
@@ -261,7 +262,7 @@ class FieldError(ValueError):
 
 def unmarshal[T](cls: type[T], data: bytes) -> T:
     """Decodes a message. Malformed data raises ValueError."""
-    return cast(T, _message(cls, data, None, 0, "stored"))
+    return cast(T, _message(bare(cls), data, None, 0, "stored"))
 
 
 def received[T](cls: type[T], data: bytes) -> T:
@@ -378,7 +379,10 @@ def assemble(cls: type, values: dict[str, object], use: Use) -> object:
     if originals:
         values[_ORIGINALS] = cls, originals
     needs_place = (originals or _UNKNOWN in values) and not keeps_extras(cls)
-    return build(_with_place(cls) if needs_place else cls, values)
+    message: object = build(_with_place(cls) if needs_place else cls, values)
+    if step.readings and use == "stored":
+        step.readings.stored[id(message)] = message
+    return message
 
 
 def _value(of: Type, raw: int | bytes, earlier: object, depth: int, use: Use) -> object:

@@ -139,9 +139,8 @@ def checked_catch_up(timer: str, catch_up: CatchUp | None) -> CatchUp:
     """Refuses a repeating timer without a choice. A default would either drop bills or multiply polls."""
     if not catch_up:
         choices = '"all" fires for each occurrence that an outage has missed, "skip" for the latest'
-        raise TypeError(
-            f'{timer!r} repeats, so give it catch_up: {choices}, and "once", the former default, for the oldest'
-        )
+        choices += ', and "once" for the oldest, which was the default'
+        raise TypeError(f"{timer!r} repeats, so give it catch_up: {choices}")
     return catch_up
 
 

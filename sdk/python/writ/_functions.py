@@ -150,7 +150,8 @@ class Run:
                 reply = function.function(self._call, request)
                 if inspect.isawaitable(reply):
                     limited = asyncio.wait_for(_contained(reply), self._call.timeout)
-                    future = asyncio.run_coroutine_threadsafe(limited, loop_for(self._loop))
+                    self._attempt.loop = loop_for(self._loop)
+                    future = asyncio.run_coroutine_threadsafe(limited, self._attempt.loop)
                     self._scope = scope.pop_all()
                     return future
         except BaseException as error:

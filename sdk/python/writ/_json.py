@@ -13,6 +13,7 @@ from uuid import UUID
 
 from ._classes import attributes, construct, is_record, names, unwrap
 from ._codec import assemble, json_text, unmarshal, variant_of
+from ._hints import bare
 from ._schema import Field, Type, fields
 from ._validation import as_stored
 
@@ -91,6 +92,7 @@ def decode[T](cls: type[T], message: Json) -> T:
     Fields can have the types of an app's messages, with or without numbers. The message may have more
     fields than the class. Validators can neither change nor refuse the values of numbered fields.
     """
+    cls = bare(cls)
     if isinstance(message, dict) and message.keys() == {"@type", "value"}:  # the node has sent protobuf
         return as_stored(unmarshal(cls, base64.b64decode(str(message["value"] or ""))))
     return cast(T, _decode(cls, message, cls.__name__))

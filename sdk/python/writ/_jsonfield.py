@@ -97,6 +97,7 @@ class Readings:
         self._indexed = 0  # how many of those are in _by_object
         self._by_object: dict[object, tuple[JsonField, Original]] = {}  # by an object's id, and by its label
         self._messages: list[object] = []
+        self.stored: dict[int, object] = {}  # the messages with JSON fields that were read, by id
         self.state: object = None
         self.entry: EntryName | None = None  # the table entry that is being read
         self._entry_of: dict[int, EntryName] = {}  # by the number of a text
@@ -470,6 +471,9 @@ class JsonField:
         merged = merger.merged(root if placed or is_moved else None, change.source)
         if placed and change.is_stored and rewritten not in _CLEARED:
             self._check_losses(merger, change, is_related(root.read, new, tags))
+        if merger.ambiguous is not None and change.is_stored:
+            problem = "has stored members that the model reads as the same, and this write keeps only some of them"
+            raise JsonError(merger.ambiguous, f"{problem}: declare them, or overwrite the list with writ.replace()")
         if (path := merger.overwritten()) is not None and step.purpose == "state":
             self._warn_of_overwriting(change.name, path)
         for tree in _candidates(merged, new):
@@ -494,6 +498,15 @@ class JsonField:
         """Refuses to lose a key. Where a message has its place only by resemblance, the objects must be similar too."""
         is_guarded = change.placed is not None and any(change.placed.text == other.text for other in change.guarded)
         if (is_guarded or is_similar) and (path := merger.lost_key(only_to_similar=not is_guarded)):
+            raise _loss(path)
+
+    def check_dropped(self, original: Original, holder: object) -> None:
+        """Refuses to lose the unknown keys of a text whose objects a state or table entry no longer has."""
+        present = {key for part in all_containers(holder).values() for key in (id(part), mark_of(part).origin)}
+        root = self._root(original)
+        paths = (path for path, part in original.objects if present & {id(part), (original.number, path)})
+        kept = set(filter(None, map(root.at, paths)))
+        if path := next((path for part in root.hiding(kept) for path in part.own_unknown_keys()), None):
             raise _loss(path)
 
     def _unknown_key(self, originals: Iterable[Original], text: str) -> Path | None:

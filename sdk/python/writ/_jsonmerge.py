@@ -77,6 +77,8 @@ class Merger:
         self._replaced: list[Part] = []  # with all that they contain
         self._displaced: dict[Part, bool] = {}  # only their own keys are lost; True if the new object resembles them
         self._overwritten: list[Path] = []
+        self.ambiguous: Path | None = None
+        """A list that has lost some of the members that read as one, so that it is unknown which ones remain."""
         self._id_counts: dict[tuple[int, bool], Counter[tuple[str, str]]] = {}
 
     def add(self, root: Part, reading: int, objects: Iterable[tuple[Path, object]], stays: Stays | None = None) -> None:
@@ -360,7 +362,9 @@ class Merger:
         may_warn = scope.keeps < Keeps.ALL and not scope.is_named
         at_risk = {i for inner, i in indexes.items() if inner.hides and (may_warn or isinstance(read[i], CONTAINERS))}
         self._replaced += [part.parts[index] for index in pairing.replaced(at_risk.__contains__)]
-        doubtful = _doubtful(part, set(pairing.pairs.values())) if scope.keeps == Keeps.ALL else ()
+        doubtful = _doubtful(part, set(pairing.pairs.values())) if scope.keeps == Keeps.ALL else set()
+        if any(part.parts[old].is_misread() for old in doubtful):
+            self.ambiguous = part.path
         return {index: part.parts.get(old) for index, old in pairing.pairs.items() if old not in doubtful}
 
 
@@ -407,7 +411,7 @@ def _doubtful(part: Part, kept: Container[str | int]) -> set[str | int]:
     for index, inner in part.parts.items():
         if not isinstance(inner.read, CONTAINERS):
             equals[inner.read].append(index)
-    reduced = (group for group in equals.values() if any(index not in kept for index in group))
+    reduced = (group for group in equals.values() if 0 < sum(index in kept for index in group) < len(group))
     return {index for group in reduced if len({render(part.parts[i].stored) for i in group}) > 1 for index in group}
 
 

@@ -13,6 +13,7 @@ from contextlib import suppress
 from typing import Annotated, Literal, NamedTuple, Protocol, cast
 
 from ._classes import first_problem, is_field_info, is_model, is_record
+from ._hints import expanded, walk
 from ._jsontext import MAX_DEPTH, JsonError, Number, Path, parse, refuse_constant, render
 from ._values import FIELDS_SET, SCALARS, SEQUENCES, difference, members, parts, shape, with_parts
 
@@ -64,7 +65,7 @@ class Converter(Protocol):
 
 def converter(hint: object, notes: list[object]) -> Converter:
     rules = [rule for note in notes for rule in _rules(note)]
-    if _is_plain(hint) and not rules:
+    if all(map(_is_plain, walk(hint))) and not rules:
         return _Plain(hint)
     return _Pydantic(Annotated[(hint, *rules)] if rules else hint)
 
@@ -79,13 +80,14 @@ def _rules(note: object) -> list[object]:
     return rules
 
 
-def _is_plain(hint: object) -> bool:
-    origin, args = typing.get_origin(hint) or hint, typing.get_args(hint)
+def _is_plain(part: object) -> bool:
+    """Reports whether one part of a type needs no pydantic."""
+    origin, args = typing.get_origin(part) or part, typing.get_args(part)
     if origin is Literal:
         return all(type(arg) in SCALARS for arg in args)
-    if origin is dict and args and args[0] is not str:
+    if origin is dict and args and expanded(args[0]) is not str:
         return False
-    return origin in (*SCALARS, types.UnionType, dict, list, object, typing.Any) and all(map(_is_plain, args))
+    return part is None or origin in (*SCALARS, types.UnionType, dict, list, object, typing.Any)
 
 
 class _Plain:
@@ -152,6 +154,8 @@ def _check_plain(value: object, path: Path) -> None:
 
 
 def _check_type(hint: object, value: object, path: Path) -> None:
+    if not isinstance(hint, type):
+        hint = expanded(hint) or types.NoneType
     origin, args = typing.get_origin(hint) or hint, typing.get_args(hint)
     if origin is types.UnionType:
         errors = []
@@ -354,7 +358,7 @@ def _holds(tree: object, value: object, hint: object) -> bool:
 
 
 def _allows_any(hint: object) -> bool:
-    return hint in (typing.Any, object, dict, list) or any(map(_allows_any, typing.get_args(hint)))
+    return any(part in (typing.Any, object, dict, list) for part in walk(hint))
 
 
 def _unserializable(value: object, path: Path = ()) -> Path:

@@ -3,11 +3,13 @@
 import base64
 import inspect
 import json
+import types
 import typing
+from annotationlib import Format
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
-from typing import Literal, NamedTuple, cast
+from typing import Any, Literal, NamedTuple, cast
 
 from . import _protocol as wire
 from ._codec import marshal, received
@@ -26,10 +28,11 @@ from ._context import (
 )
 from ._cron import check_calendar
 from ._functions import Function, SinkFunction
+from ._hints import annotations_of, bare, members
 from ._json import decode
 from ._mistakes import check_reply, check_returned
 from ._results import Entity
-from ._schema import fields, full_name, without_none
+from ._schema import fields, full_name
 from ._startup import check_state
 from ._steps import (
     Abandoned,
@@ -107,10 +110,18 @@ class Source(NamedTuple):
 
 
 def _signature[S, C](handler: Callable[[Context, S, C], object]) -> tuple[type[C], object]:
-    names, hints = list(inspect.signature(handler).parameters), typing.get_type_hints(handler)
+    """Returns the type of a handler's message, and the annotation of its result. The others may be undefined."""
+    names = list(inspect.signature(handler, annotation_format=Format.FORWARDREF).parameters)
+    hints = annotations_of(handler)
     if len(names) != 3 or names[2] not in hints or "return" not in hints:
         raise TypeError(f"annotate {handler.__name__} as (c: Context, state: State, message: Message) -> Reply")
-    return hints[names[2]], without_none(hints["return"]) or hints["return"]
+    return cast(type[C], bare(hints[names[2]])), hints["return"]
+
+
+def _result(hint: object) -> Any:
+    """Returns the type of a handler's result. That of a command which replies later may also allow None."""
+    others = [option for option in members(hint) if option is not types.NoneType]
+    return others[0] if len(others) == 1 else bare(hint)
 
 
 class Kind[S]:
@@ -197,7 +208,7 @@ class Kind[S]:
     def query[C, R](self, handler: Callable[[Context, S, C], R]) -> Query[S, C, R]:
         """Declares a query from its handler's annotations. The handler must change nothing."""
         message, hint = _signature(handler)
-        reply = cast(type[R], hint)
+        reply: type[R] = _result(hint)
 
         def run(c: Context, state: S, data: bytes) -> bytes:
             return encode_as(reply, handler(c, state, self._input(c, message, data)))
@@ -209,6 +220,7 @@ class Kind[S]:
 
     def table[C](self, name: str, value: type[C]) -> Table[C]:
         """Declares a table, for data that is too large for the state. Its name is stored, so never change it."""
+        value = bare(value)
         if name in self._tables:
             raise ValueError(f"the kind {self.name} already has a table {name}")
         self._tables[name] = self._use(value)
@@ -218,6 +230,7 @@ class Kind[S]:
         self, name: str, event: type[C], *, retain_for: timedelta | None = None, retain_last: int = 0
     ) -> Journal[C]:
         """Declares a journal. retain_for limits the age of its entries, and retain_last their number."""
+        event = bare(event)
         retention = {"retain_for": seconds(retain_for)} if retain_for else {}
         self._add("journals", {"name": name, "message": self._use(event), "retain_last": retain_last, **retention})
         self._journals[name] = self._use(event)
@@ -271,6 +284,7 @@ class Kind[S]:
         name that the reply's enum does not declare reads as zero, instead of parking the answer. An undeclared member
         of a string enum reaches the handler as a str.
         """
+        request, reply = bare(request), bare(reply)
         check_always_on("plain_decimals", (settings or {}).get("plain_decimals", True))
         entry: dict[str, object] = {"name": name, "request": self._use(request), "reply": self._use(reply)}
         self._sink_defaults.apply(name, entry, settings)
@@ -286,7 +300,7 @@ class Kind[S]:
         self, handler: Callable[[Context, S, C], R | None], options: dict[str, object], *, returns_view: bool
     ) -> Command[S, C, R]:
         message, hint = _signature(handler)
-        reply = cast(type[R], hint)
+        reply: type[R] = _result(hint)
 
         def run(c: Context, state: S, data: bytes) -> bytes | None:
             value = handler(c, state, self._input(c, message, data))
@@ -362,9 +376,9 @@ class _SagaDecorator[S]:
 
     def __call__[C, R](self, handler: Callable[[Context, S, C], Next[R]]) -> Saga[S, C, R]:
         kind, (message, hint) = self.kind, _signature(handler)
-        if typing.get_origin(hint) is not Next:
+        if typing.get_origin(hint := _result(hint)) is not Next:
             raise TypeError(f"annotate the result of {handler.__name__} as writ.Next[Reply]")
-        reply: type[R] = typing.get_args(hint)[0]
+        reply: type[R] = bare(typing.get_args(hint)[0])
 
         def run(c: Context, state: S, data: bytes) -> None:
             command = kind._input(c, message, data)
@@ -497,6 +511,7 @@ class Saga[S, C, R](Command[S, C, R]):
         """
         if c._step["message"]["type"] != self._name:
             raise TypeError(f"only the handlers of the saga {self._name} can ask for its results")
+        replies = tuple(map(bare, replies))
         classes = {full_name(cls, c._package).rpartition(".")[2]: cls for cls in replies}
 
         def decode(reply: wire.Packed) -> M:
@@ -545,9 +560,10 @@ class Saga[S, C, R](Command[S, C, R]):
 
     def _inputs[M](self, step: NamedHandler, hint: type[M]) -> Callable[[Context], list[M]]:
         """Declares a step's input, which is a class or a union of classes, and returns its decoder."""
-        if typing.get_origin(hint) is list or issubclass(Rejection, hint):
+        found = cast(list[type[M]], members(hint))
+        if any(typing.get_origin(cls) is list or cls in (Rejection, object) for cls in found):
             raise TypeError(f"{step._name} must get a message: a list needs @saga.join, and a Rejection @saga.recovery")
-        classes: dict[str, type[M]] = {self.kind._use(cls): cls for cls in typing.get_args(hint) or (hint,)}
+        classes: dict[str, type[M]] = {self.kind._use(cls): cls for cls in found}
         step._entry["input"] = next(iter(classes)) if len(classes) == 1 else ""
 
         def decode(message: wire.Packed) -> M:

@@ -13,6 +13,7 @@ from uuid import UUID
 
 from ._classes import Attribute, annotated_default, attributes, build, is_model, is_record, resolve, unwrap
 from ._declarations import AsJson, Required, former_names
+from ._hints import expanded, walk
 from ._jsonfield import JsonField
 
 INTEGERS = {
@@ -153,11 +154,13 @@ def _marks_json(note: object) -> bool:
 def _json_field(declared: Attribute, owner: type) -> list[Field]:
     """Returns an attribute's one field if it is marked with AsJson, and otherwise none."""
     outer = resolve(declared.hint, owner)
-    hint = resolve(without_none(outer) or outer, owner)
+    hint = expanded(resolve(without_none(outer) or outer, owner))
     inner, *notes = typing.get_args(hint) if typing.get_origin(hint) is typing.Annotated else [hint]
     if not (marks := list(filter(_marks_json, notes))):
         return []
     _, number, _ = _annotation(declared.name, hint, owner)
+    if variable := next((part for part in walk(inner) if isinstance(part, typing.TypeVar)), None):
+        raise TypeError(f"the type variable {variable} has no value: give the alias or the class its arguments")
     rules = [note for note in notes if not (type(note) is int or _marks_json(note) or _required([note]))]
     inner = cast(type, inner) | None if without_none(outer) else inner
     default = declared.default or annotated_default(hint, owner)

@@ -1,10 +1,13 @@
 """Sends the HTTP requests of sink functions, and tells a failure to connect from a lost reply."""
 
+import asyncio
 import functools
 import os
 import re
 import socket
 import ssl
+import sys
+import threading
 import time
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -66,8 +69,12 @@ class Attempt:
         """Whether the call is repeated after a lost reply. Only then may it risk a connection that has been idle."""
         self.redirected = False
         """Whether the function may have followed a 302 or 303."""
+        self.thread: threading.Thread | None = None
+        self.loop: asyncio.AbstractEventLoop | None = None
+        """Where the function runs. An async one has only a loop."""
 
     def __enter__(self) -> Attempt:
+        self.thread = threading.current_thread()
         self._token = _current.set(self)
         _running.add(self)
         return self
@@ -96,13 +103,22 @@ _shared_contexts: WeakSet[ssl.SSLContext] = WeakSet()
 
 
 def _own_attempt() -> Attempt | None:
+    """Returns the call for which this code runs, if that is certain."""
     attempt = _current.get(None)
-    return attempt if attempt in _running else None
+    if attempt is None or attempt not in _running:
+        return None
+    if not sys.flags.thread_inherit_context:
+        return attempt
+    # A thread keeps the context of the call that has started it, also while it works for another.
+    is_own = (
+        asyncio._get_running_loop() is attempt.loop if attempt.loop else threading.current_thread() is attempt.thread
+    )
+    return attempt if is_own else None
 
 
 def _note_redirect() -> None:
     own = _own_attempt()
-    # A thread that the function has started lacks its context, so it may work for any call.
+    # A thread that a function has started may work for any call.
     for attempt in [own] if own else _running.copy():
         attempt.redirected = True
 

@@ -11,6 +11,7 @@ from ._checks import exceeded_limit
 from ._codec import unmarshal
 from ._context import Journal, Reject, pack
 from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritError
+from ._hints import bare
 from ._jsonfield import step as json_step
 from ._kind import Command, Kind, Query, Sink
 from ._runtime import Runtime, Started, explore_failures, find_binary
@@ -101,7 +102,7 @@ class World:
 
     def sent[C](self, to: str, message: type[C]) -> list[C]:
         """Returns the events of one type that were delivered to a sink, or to a kind outside the app."""
-        name = full_name(message, self._app.name)
+        name = full_name(bare(message), self._app.name)
         own = (e["message"] for e in self._sent if e["to"]["kind"] == to)
         return [unmarshal(message, packed["data"]) for packed in own if packed["type"] == name]
 

@@ -6,6 +6,7 @@ import unittest
 import uuid
 import warnings
 from datetime import datetime, timezone
+from decimal import Decimal
 from typing import Annotated, Literal
 
 import pydantic
@@ -192,6 +193,29 @@ class ModelTest(DataclassTest):
         self.assertRaisesRegex(Exception, "not stored", World(app).call, put, "a", Leaf(n=1))
 
 
+class Page[T](BaseModel):
+    items: list[T]
+
+
+type Stored[T] = Annotated[T | None, 1, writ.AsJson]
+type Pages[Item] = list[Page[Item]]
+type Many[T] = list[T]
+
+
+class AliasTest(unittest.TestCase):
+    def test_a_json_field_uses_the_arguments(self):
+        text = plain("Text", {"v": Annotated[str, 1]})
+        for hint, sent, value in [
+            (Stored[Leaf], '{"n":1}', Leaf(n=1)),
+            (Stored[Decimal], '"1.5"', Decimal("1.5")),
+            (Stored[Pages[Leaf]], '[{"items":[{"n":1}]}]', [Page[Leaf](items=[Leaf(n=1)])]),
+        ]:
+            for declare in plain, model:
+                cls = declare("Site", {"v": hint}, {"v": None})
+                self.assertEqual(writ._validation.validated(cls, writ.marshal(text(sent))).v, value)
+                self.assertRaises(writ.Invalid, writ._validation.validated, cls, writ.marshal(text("[17]")))
+
+
 class SkippedTest(unittest.TestCase):
     def test_validators_that_cannot_run_are_refused(self):
         def checked(declare):
@@ -202,6 +226,7 @@ class SkippedTest(unittest.TestCase):
             dataclasses.dataclass(type("M", (checked(dataclass),), {})),
             dataclass("M", {"n": Annotated[int, 1], "secret": dataclasses.InitVar[str]}),
             plain("M", {"n": Annotated[PositiveInt | None, 1]}),
+            plain("M", {"n": Annotated[Many[PositiveInt], 1]}),
             model("M", {"a": Annotated[int, 1, Field(alias="b")], "b": Annotated[int, 2]}),
         ]:
             self.assertRaisesRegex(TypeError, "validators of M cannot run", storing(cls)[0].manifest)

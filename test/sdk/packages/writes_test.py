@@ -242,6 +242,52 @@ class Python(unittest.TestCase):
         stored = run(state, Texts(f"[{OWNER}]"), lambda s: s.items.append(item(data=s.data.pop())))
         self.assertEqual((stored.data, stored.items[0].data), ("[]", OWNER))
 
+    def test_a_rebuilt_message_in_a_list_or_map_loses_no_key(self) -> None:
+        state, item = state_of(Member)
+        first, second, new = (
+            TextItem("a", OWNER),
+            TextItem("b", '{"user":1,"role":"admin"}'),
+            Member(user=9, role="admin"),
+        )
+        for change in [
+            lambda s: s.items.__setitem__(0, item("a", new)),
+            lambda s: s.items.__setitem__(0, item("z", new)),
+            lambda s: setattr(s, "items", [item("z", Member(user=9, role="member"))]),
+            lambda s: s.by_name.update(a=item("a", new)),
+        ]:
+            self.assertIn("data.x: is stored", run(state, Texts(items=[first, second], by_name={"a": first}), change))
+
+    def test_messages_can_be_removed_moved_and_copied(self) -> None:
+        state, item = state_of(Member)
+        admin, new = '{"user":1,"role":"admin"}', Member(user=1, role="admin")
+
+        def change_the_rest(s: Any) -> None:
+            del s.items[0]
+            s.items[0].name, s.items[0].data = "z", Member(user=2, role="admin")
+
+        def move_out(s: Any) -> None:
+            s.data, s.items[0] = s.items[0].data, item("z", new)
+
+        for change, expected in [
+            (lambda s: setattr(s, "items", [*s.items[1:], item("c", new)]), ["", admin, admin]),
+            (lambda s: setattr(s, "items", [item(i.name * 2, i.data) for i in s.items[::-1]]), ["", admin, OWNER]),
+            (change_the_rest, ["", '{"user":2,"role":"admin"}']),
+            (move_out, [OWNER, admin, admin]),
+        ]:
+            stored = run(state, Texts(items=[TextItem("a", OWNER), TextItem("b", admin)]), change)
+            self.assertIsInstance(stored, Texts)
+            self.assertEqual([stored.data, *(i.data for i in stored.items)], expected)
+
+    def test_a_list_loses_no_member_that_reads_as_another(self) -> None:
+        stored = '["gold","platinum","admin"]'
+        self.assertIn("State.data: has stored members", changed(list[Role], stored, lambda old: old.remove("member")))
+        self.assertEqual(changed(list[Role], stored, lambda old: old[:2]), '["gold","platinum"]')
+        self.assertEqual(changed(list[Role], stored, lambda old: old[2:]), '["admin"]')
+        self.assertEqual(changed(list[Role], '["gold","gold"]', lambda old: old[1:]), '["gold"]')
+        team = create_model("Team", roles=(list[Role], ...))
+        text = changed(team, f'{{"roles":{stored}}}', lambda old: writ.replace(old, {"roles": old.roles[1:]}))
+        self.assertEqual(text, '{"roles":["member","admin"]}')
+
     def test_a_copy_in_a_table_is_new_while_its_original_stays(self) -> None:
         state, item = state_of(Member)
         app, kept, new = writ.App("a.v1"), OWNER.replace("7", "8"), '{"user":8,"role":"member"}'
