@@ -182,7 +182,7 @@ compat: tools-generate ## Fail if a proto has changed incompatibly since the las
 	bin/buf breaking --against "$$release"
 
 .PHONY: test-release
-test-release: build ## The last release's own examples and library tests, against this code
+test-release: build tools-libraries ## The last release's examples, templates and a worker, against this code
 	@scripts/test-release $(RELEASE) dist/writ
 
 .PHONY: fmt
