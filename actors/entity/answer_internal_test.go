@@ -25,7 +25,7 @@ func TestAnswerThatWouldLoseDataIsUnreadable(t *testing.T) {
 			if !taken {
 				want = "<nil>" // the handler must hear of a decline, whatever its body
 			}
-			_, err := decodeAnswer[*emptypb.Empty, *sinkv1.Ledger](&Context{}, &sinkv1.Answer{Taken: taken, Body: []byte(body)}, commandjson.Discard{})
+			_, err := decodeAnswer[*emptypb.Empty, *sinkv1.Ledger](&sinkv1.Answer{Taken: taken, Body: []byte(body)}, commandjson.Discard{})
 			if !strings.Contains(fmt.Sprint(err), want) {
 				t.Errorf("%s, taken %t: %v, want %s", body, taken, err, want)
 			}
@@ -33,7 +33,7 @@ func TestAnswerThatWouldLoseDataIsUnreadable(t *testing.T) {
 	}
 	body := &sinkv1.Answer{Taken: true, Body: []byte(`{"ended": [{"state": "DISPUTED"}]}`)}
 	sink := NewSink[*emptypb.Empty, *sinkv1.Ledger](Name[*emptypb.Empty]("k"), "s", "").AcceptUnknownEnums()
-	if a, err := decodeAnswer[*emptypb.Empty, *sinkv1.Ledger](&Context{}, body, sink.discard); err != nil || len(a.Reply.GetEnded()) != 1 {
+	if a, err := decodeAnswer[*emptypb.Empty, *sinkv1.Ledger](body, sink.discard); err != nil || len(a.Reply.GetEnded()) != 1 {
 		t.Errorf("with AcceptUnknownEnums: %v, %v", a.Reply, err)
 	}
 }

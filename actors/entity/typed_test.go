@@ -38,7 +38,7 @@ func TestRegistryNamesTheKindInEveryProblem(t *testing.T) {
 	entity.Upgrade(k, func(s *testingv1.Sum) *testingv1.Sum { return s })
 	entity.Upgrade(k, func(*testingv1.Act) *testingv1.Told { return nil })
 	entity.Singleton(k, "x", "a", entity.Timer{Command: &accountv1.Deposit{}})
-	entity.Singleton(k, "x", "a", entity.Timer{CatchUp: entity.CatchUpOnce, Every: time.Hour, Command: &accountv1.Withdraw{}})
+	entity.Singleton(k, "x", "a", entity.Timer{Every: time.Hour, CatchUp: entity.CatchUpOnce, Command: &accountv1.Withdraw{}})
 	entity.Singleton(k, "x", "b", entity.Timer{CatchUp: entity.CatchUpOnce, Every: time.Hour})
 	entity.Singleton(k, "", "c", entity.Timer{})
 	_, err := entity.NewRegistry(k)

@@ -55,7 +55,7 @@ func TestStoredMessagesLoseReservedFields(t *testing.T) {
 		entitytest.Call(t, w.Client(), act, "a", &text{})
 		w.Advance(day)
 		want(t, w, "a", 2)
-		if body != `{"plan":"gold","add_ons":[{}]}` {
+		if body != `{"plan":"gold","add_ons":[{"plan":"","add_ons":[]}]}` {
 			t.Errorf("the sink got %s", body)
 		}
 	})

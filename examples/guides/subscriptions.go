@@ -103,7 +103,7 @@ func scheduling(k *entity.Kind[*v1.Subscription]) {
 	})
 	BillAt.Handle(k, func(c *entity.Context, s *v1.Subscription, cmd *v1.BillAt) (*v1.Subscription, error) {
 		// [START cron]
-		timer := entity.Timer{CatchUp: entity.CatchUpAll, Cron: cmd.Cron, Zone: cmd.Zone, Command: &v1.Renew{}}
+		timer := entity.Timer{Cron: cmd.Cron, Zone: cmd.Zone, CatchUp: entity.CatchUpAll, Command: &v1.Renew{}}
 		if err := timer.Validate(); err != nil {
 			return nil, c.Invalid("cron", "%v", err)
 		}

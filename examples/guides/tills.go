@@ -36,7 +36,7 @@ func tills() entity.Definer {
 	// [END journal]
 
 	// [START schedule]
-	entity.Singleton(k, "main", "close", entity.Timer{CatchUp: entity.CatchUpAll, Cron: "0 3 * * *", Zone: "Europe/Berlin", Command: &v1.Close{}})
+	entity.Singleton(k, "main", "close", entity.Timer{Cron: "0 3 * * *", Zone: "Europe/Berlin", CatchUp: entity.CatchUpAll, Command: &v1.Close{}})
 
 	Close.Handle(k, func(_ *entity.Context, s *v1.Till, _ *v1.Close) (*v1.Till, error) {
 		s.TotalMinor = 0

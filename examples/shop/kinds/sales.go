@@ -20,7 +20,7 @@ func sales() entity.Definer {
 	})
 	Report.Read(k, report)
 	entity.Handle(k, closeDay)
-	entity.Singleton(k, SalesID, "midnight", entity.Timer{CatchUp: entity.CatchUpOnce, Every: 24 * time.Hour, Command: &shopv1.CloseDay{}})
+	entity.Singleton(k, SalesID, "midnight", entity.Timer{Every: 24 * time.Hour, CatchUp: entity.CatchUpOnce, Command: &shopv1.CloseDay{}})
 	return k
 }
 

@@ -37,7 +37,7 @@ message Trade {
 func trade(t *testing.T, added string) protoreflect.MessageType {
 	t.Helper()
 	source, _ := json.Marshal(strings.Replace(tradeSource, "ADDED", added, 1)) // a string always encodes
-	app, err := manifest.Parse([]byte(`{"app": "t", "protos": {"t.proto": ` + string(source) + `}, "kinds": [{"name": "k", "state": "t.Trade"}]}`))
+	app, err := manifest.Parse([]byte(`{"app": "t", "protos": {"t.proto": ` + string(source) + `}, "kinds": [{"name": "k", "state": "t.Trade", "events": ["t.Trade"]}]}`))
 	if err != nil {
 		t.Fatal(err)
 	}
