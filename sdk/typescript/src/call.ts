@@ -1,6 +1,6 @@
 import type { RetryBudget } from "./budget.js";
 import { Cluster, printable } from "./cluster.js";
-import { withOwnConnection } from "./dispatchers.js";
+import { withDispatcher } from "./dispatchers.js";
 import { NotExecutedError, OutcomeUnknownError, type Problem, RejectedError, WritError } from "./errors.js";
 import { type JsonObject, isObject, parseObject } from "./json.js";
 import { TenantPin, type TokenTenant } from "./tenant.js";
@@ -159,7 +159,7 @@ export class Call {
     const expected = this.pin.expected(this.token);
     const headers = expected ? { ...this.headers, "Writ-Expected-Tenant": expected } : this.headers;
     const start = () => this.cluster.fetch(this.node() + path + encoding, { method, body: body as NonNullable<RequestInit["body"]>, signal, redirect: "manual", headers });
-    return this.needsNewConnection ? withOwnConnection(start, "node") : start();
+    return this.needsNewConnection ? withDispatcher(start, "node") : start();
   }
 
   /** Converts a response to its declared type. A failure must not pass for a refusal of the command. */

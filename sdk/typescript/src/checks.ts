@@ -60,8 +60,15 @@ function checkTimer({ every, cron, months, zone, anchor, catch_up }: Timer): voi
   if (months && !(Number.isInteger(months) && months >= 1 && months <= 1200)) refuse(`months is ${months}: give a whole number from 1 to 1200`);
   const year = anchor && new Date(anchor / 1000).getUTCFullYear();
   if (year && !(months && year >= 1700 && year <= 2261)) refuse("set anchor only with months, and to a year from 1700 to 2261");
-  if (catch_up && !["once", "skip", "all"].includes(catch_up)) refuse("catchUp must be once, skip or all");
   checkCalendar(cron || "", zone || "");
+  if (every || cron || months || catch_up) checkCatchUp(catch_up);
+}
+
+/** Throws unless a timer or schedule says what happens to missed occurrences. No default suits both bills and polls. */
+export function checkCatchUp(catchUp = ""): void {
+  if (["once", "skip", "all"].includes(catchUp)) return;
+  refuse('a repeating timer or schedule needs the option catchUp: after missed occurrences, "all" fires for each, "skip" for the latest, '
+    + 'and "once" for the oldest, which was the default');
 }
 
 /** Describes the first of a node's default limits that a result exceeds. */

@@ -71,8 +71,11 @@ export class Ignore extends Refusal {
 /** A kind or a sink, or its name. */
 export type Destination = string | { readonly name: string };
 
+/** The options of Context.setTimer. A repeating timer needs catchUp. */
+export type TimerOptions = TimerSettings & ({ catchUp: NonNullable<TimerSettings["catchUp"]> } | { everyMs?: undefined; cron?: undefined; months?: undefined });
+
 /** When a timer fires. Set at most one of everyMs, cron and months. */
-export interface TimerOptions {
+export interface TimerSettings {
   /** When the timer is due. */
   at?: Date | undefined;
   /** How long from now the timer is due, if no time is given. */
@@ -89,7 +92,7 @@ export interface TimerOptions {
   anchor?: Date | undefined;
   /** The IANA time zone of the calendar. The default is UTC. */
   zone?: string | undefined;
-  /** After missed occurrences, fires for the oldest ("once"), the latest ("skip"), or "all". */
+  /** After missed occurrences, a repeating timer fires for the oldest ("once"), the latest ("skip"), or "all". */
   catchUp?: "once" | "skip" | "all" | undefined;
 }
 

@@ -28,7 +28,7 @@ function describe(error: unknown): string {
 }
 
 /** Returns the causes of an error, and the errors of an AggregateError, nearest first. */
-function causesOf(error: unknown): unknown[] {
+export function causesOf(error: unknown): unknown[] {
   const all = new Set([error]);
   for (const next of all) {
     const errors = propertyOf(next, "errors");

@@ -9,7 +9,7 @@ export { App, Empty } from "./app.js";
 export type { AppOptions } from "./app.js";
 export { marshal, unmarshal } from "./codec.js";
 export { Ignore, Invalid, NotYet, Reject } from "./context.js";
-export type { Context, EmitOptions, Journal, Table, TimerOptions } from "./context.js";
+export type { Context, EmitOptions, Journal, Table, TimerOptions, TimerSettings } from "./context.js";
 export { checkCalendar } from "./cron.js";
 export type { SinkCall, SinkFunction } from "./functions.js";
 export { decode } from "./json.js";

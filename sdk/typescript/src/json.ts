@@ -26,19 +26,10 @@ export function encode(fields: object): string {
     if (typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER) {
       throw new RangeError(`field ${name} is too large for a number to hold exactly: give a bigint or a string`);
     }
-    if (isObject(value)) warnOfGetters(value);
+    const getters = isObject(value) ? inheritedGetters(value) : []; // without a declared message, nothing tells which of them are fields
+    if (getters.length > 0) throw new TypeError(`the getter ${getters.join(", ")} would not be sent: use a declared command or query, or give the class a toJSON method`);
     return value;
   });
-}
-
-const warned = new WeakSet<object>();
-
-/** Warns once for each class whose getters JSON leaves out. Without a declared message, nothing tells which of them are fields. */
-function warnOfGetters(value: object): void {
-  const names = inheritedGetters(value), parent = Object.getPrototypeOf(value) as object;
-  if (names.length === 0 || warned.has(parent)) return;
-  warned.add(parent);
-  console.warn(`writ: the getter ${names.join(", ")} is not sent: call a declared command, or give the class a toJSON method`);
 }
 
 /** Copies a message, so that the fields that it inherits become its own, which encode sends. */
@@ -49,7 +40,7 @@ export function withGetters(type: Message<object>, message: unknown): unknown {
     const value = fieldOf(message, name);
     const convert = (item: unknown) => (of.name === "message" && !traits.variant ? withGetters(of.of(), item) : item);
     if (jsonOf(of) && value !== undefined) {
-      copy[name] = parse(jsonOf(of)?.write(value, undefined, undefined, "input", () => `${type.name}.${name}`) ?? "", Number);
+      copy[name] = parse(jsonOf(of)?.write(value, undefined, undefined, "input", () => `${type.name}.${name}`) ?? "", JSON.rawJSON);
     } else if (key && isObject(value)) {
       const entries: [unknown, unknown][] = isMap(value) ? [...value] : Object.entries(value);
       copy[name] = new Map(entries.map(([k, item]) => [k, convert(item)]));

@@ -5,7 +5,7 @@ import { type IsTag, append, isRelated, likeness } from "./jsonpairs.js";
 import { Part } from "./jsonparts.js";
 import {
   JsonError, type Key, NOT_FINITE, type Path, ROUNDED, addedKeys, allContainers, change, changedObject, containers, convertedValues, entriesOf, hides,
-  isEmpty, isEqual, isInteger, isMembers, isRounded, lostKeys, parse, partOf, setAt, stringify, textAt, treeOf,
+  isEmpty, isEqual, isMembers, isRounded, lostKeys, numberOf, parse, partOf, setAt, stringify, textAt, treeOf, withRaw,
 } from "./jsontext.js";
 import { markOf, namedKeys } from "./marks.js";
 import { type Issue, type StandardSchema, type Verdict, concernsTag, expectations, pathOf, validatorOf } from "./standardschema.js";
@@ -159,6 +159,8 @@ export function handedOver<T>(message: T): T {
 }
 
 const KEEP = "change its object in place or copy it with replace()";
+const AMBIGUOUS = "has different stored members that the schema reads as equal, and it is unclear which of them this write removes: "
+  + "declare those members, or store the list as it reads with replace(old, changes)";
 const CHANGED = "would come back changed: give the value as its schema reads it";
 /** Finds a year, a time of day or a Unix time. Such a default can be the same in many readings, and differ later. */
 const TIME = /20\d\d|\d:\d\d|\d{9}/;
@@ -351,11 +353,12 @@ export class JsonField {
     return text !== undefined && isEqual(merged, root.stored) && text === stringify(treeOf(first.kept)) ? first.kept : text;
   }
 
-  /** Refuses to lose a key or digits. Where a message has its place only by resemblance, the objects must be similar too. */
+  /** Refuses to lose a key, a member or digits. Where the replaced text is still stored elsewhere, the objects must be similar too. */
   private checkLosses(merger: Merger, { value, placed, guarded, purpose, name }: Change, isSimilar: () => boolean): void {
     const isGuarded = guarded.some(({ text }) => text === placed?.text), isStored = purpose === "state" || !step.turn;
     const path = placed?.lostKey && isStored && !isEqual(value, []) && (isGuarded || isSimilar()) ? merger.lostKey(!isGuarded) : undefined;
     if (path) throw loss(path);
+    if (merger.lostMember && isStored) throw new JsonError(merger.lostMember, AMBIGUOUS);
     if (merger.lostDigits) throw new JsonError(merger.lostDigits, `${ROUNDED}. To keep the stored digits, ${KEEP}`);
     const place = purpose === "state" && !this.overwritten.has(name()) ? merger.overwritten() : undefined;
     if (!place) return;
@@ -392,7 +395,7 @@ export class JsonField {
   /** Returns a value with the defaults that it lacks, and the text of that. It throws if the value would change. */
   private complete(value: unknown, given: string): { read: unknown; text: string } {
     const earlier = step.completed?.get(value);
-    const read = this.readBack(value, earlier?.given === given ? earlier.text : given), text = stringify(read);
+    const read = withRaw(this.readBack(value, earlier?.given === given ? earlier.text : given), value), text = stringify(read);
     if (text.length === given.length) return { read, text }; // nothing was added
     this.readBack(read, text);
     if (step.turn) (step.completed ??= new Map()).set(value, { given, text });
@@ -527,9 +530,8 @@ function rewrite(value: unknown, text: string, use: Use): string | undefined {
 function parseExact(text: string, rounded: number[] = []): unknown {
   try {
     return parse(text, (digits) => {
-      const number = Number(digits);
-      if (isRounded(digits)) rounded.push(number); // a schema may convert a bigint
-      return isInteger(digits) && !Number.isSafeInteger(number) ? BigInt(digits) : number;
+      if (isRounded(digits)) rounded.push(Number(digits)); // a schema may convert a bigint
+      return numberOf(digits);
     });
   } catch (error) {
     throw new JsonError([], `is not JSON: ${String(error)}`);
@@ -560,7 +562,7 @@ function unknownKey(originals: readonly Original[], text: string): Path | undefi
   return text === "null" || text === "[]" ? undefined : originals.find(({ lostKey }) => lostKey)?.lostKey;
 }
 
-function loss(path: Path): JsonError {
+export function loss(path: Path): JsonError {
   const pattern = JSON.stringify(path.map((key) => (typeof key === "number" ? "*" : key.slice(0, 64))).join("."));
   const advice = `${KEEP}, declare the key, or remove it with { removedKeys: [${pattern}] }`;
   return new JsonError(path, `is stored, but the schema does not know it, so this write would lose it: ${advice}`);

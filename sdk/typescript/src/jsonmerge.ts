@@ -66,6 +66,8 @@ function once<T>(make: () => T): () => T {
 export class Merger {
   /** The place of a stored number whose digits a new object has rounded. */
   lostDigits?: Path;
+  /** The place of an array that has lost some of several different members that read as equal. */
+  lostMember?: Path;
   private readonly reads = new Map<unknown, unknown>();
   private readonly parts = new Map<unknown, Part>();
   private readonly readings = new Map<Part, Reading>();
@@ -304,7 +306,8 @@ export class Merger {
     const pairing = new Pairing(read, value, known, this.write.isTag, { isExact: part.hides }), mayWarn = scope.keeps < Keeps.All && !scope.isNamed;
     const isAtRisk = (index: number) => part.at(index)?.hides === true && (mayWarn || isContainer(read[index]));
     for (const old of part.hides ? pairing.replaced(isAtRisk) : []) this.replaced.push(part.at(old) as Part);
-    const unsure = part.hides && scope.keeps === Keeps.All ? doubtful(part, new Set(pairing.pairs.values())) : new Set();
+    const unsure = part.hides && scope.keeps === Keeps.All ? doubtful(part, new Set(pairing.pairs.values())) : new Set<number>();
+    if ([...unsure].some((old) => part.at(old)?.isMisread)) this.lostMember ??= part.path;
     const partFor = (old = -1) => (unsure.has(old) ? undefined : part.at(old));
     return new Map(left.map((index) => [index, partFor(pairing.pairs.get(index))]));
   }
@@ -330,7 +333,7 @@ function isRewritten(old: unknown, next: unknown): boolean {
 function doubtful(part: Part, kept: ReadonlySet<number>): Set<number> {
   const equals = new Map<string, number[]>();
   for (const [index, item] of (part.read as unknown[]).entries()) if (!isContainer(item) && part.at(index)) append(equals, textOf(item), index);
-  const reduced = [...equals.values()].filter((group) => group.some((index) => !kept.has(index)));
+  const reduced = [...equals.values()].filter((group) => group.some((index) => kept.has(index)) && group.some((index) => !kept.has(index)));
   return new Set(reduced.filter((group) => new Set(group.map((index) => textOf(part.at(index)?.stored))).size > 1).flat());
 }
 

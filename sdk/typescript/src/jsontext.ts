@@ -1,5 +1,5 @@
 /** Reads, writes and compares JSON texts without changing their numbers. */
-import { isBytes, isDate, isMap, isPlain, isSet, orUndefined } from "./values.js";
+import { isBytes, isDate, isMap, isPlain, isRaw, isSet, orUndefined } from "./values.js";
 
 const MAX_BYTES = 4 << 20;
 const MAX_DEPTH = 64;
@@ -85,6 +85,22 @@ export const treeOf = (text: string) => parse(text, (digits) => new Digits(digit
 
 export const isInteger = (digits: string) => /^-?\d+$/.test(digits);
 
+/** Returns the value of a number's text. An integer beyond 2⁵³ is a bigint. */
+export const numberOf = (digits: string) => (isInteger(digits) && !Number.isSafeInteger(Number(digits)) ? BigInt(digits) : Number(digits));
+
+const valueOfRaw = (value: unknown) => (isRaw(value) ? parse(value.rawJSON, numberOf) : value);
+
+/** Returns what was read from the text of a given value, with that value's raw JSON in its places. */
+export function withRaw(read: unknown, given: unknown): unknown {
+  if (isRaw(given)) return given;
+  if (!isContainer(given)) return read;
+  for (const [key, item] of entriesOf(given)) {
+    const part = partOf(read, key), kept = withRaw(part, item);
+    if (kept !== part) read = Array.isArray(read) ? read.with(key as number, kept) : { ...(read as Members), [key]: kept };
+  }
+  return read;
+}
+
 /** Reports whether a number would be written with another value than it was read from. */
 export function isRounded(digits: string): boolean {
   const nearest = Number(digits), exact = magnitude(digits);
@@ -121,6 +137,7 @@ export function stringify(value: unknown, rounded?: ReadonlySet<number>): string
       return Math.abs(item) > Number.MAX_SAFE_INTEGER ? item.toExponential() : String(item); // plain digits are read as a bigint
     }
     if (item instanceof Digits) return item.text;
+    if (isRaw(item)) return item.rawJSON.startsWith('"') ? write(valueOfRaw(item)) : item.rawJSON;
     if (hasToJson(item)) return write(item.toJSON());
     if (!Array.isArray(item) && !isRecord(item)) throw refusal(`is ${describe(item)}, which JSON cannot hold: convert it`);
     if (path.length >= MAX_DEPTH) throw new JsonError([], `is nested more than ${MAX_DEPTH} deep`);
@@ -138,7 +155,7 @@ export const NOT_FINITE = "must be a finite number";
 const tagOf = (value: unknown) => Object.prototype.toString.call(value).slice(8, -1);
 const describe = (value: unknown) => (value === undefined ? "undefined" : `a ${tagOf(value)}`);
 const isRecord = (value: unknown): value is Record<string, unknown> => typeof value === "object" && value !== null
-  && (Object.getPrototypeOf(value) === Object.prototype || (tagOf(value) === "Object" && !(value instanceof Digits)));
+  && (Object.getPrototypeOf(value) === Object.prototype || (tagOf(value) === "Object" && !(value instanceof Digits) && !isRaw(value)));
 const hasToJson = (value: unknown): value is { toJSON(): unknown } => typeof (value as { toJSON?: unknown } | undefined)?.toJSON === "function";
 
 /** Reports whether a value is written as an object with its properties. */
@@ -187,6 +204,7 @@ export function partOf(value: unknown, key: string | number): unknown {
 
 /** Returns the first place in which a value has come back changed. It may have gained properties, and with mayDrop lost some. */
 export function change(given: unknown, read: unknown, mayDrop = false): Path | undefined {
+  if (isRaw(given) || isRaw(read)) return change(valueOfRaw(given), valueOfRaw(read));
   if (typeof given !== "object" || typeof read !== "object" || !given || !read) return given === read ? undefined : [];
   const sameClass = isPlain(given) ? isPlain(read) : Array.isArray(given) || isDate(given) || given.constructor === read.constructor;
   if (!sameClass || tagOf(given) !== tagOf(read) || (Array.isArray(given) && given.length !== (read as unknown[]).length)) return [];
@@ -212,6 +230,7 @@ export function changedObject(given: unknown, read: unknown): Path | undefined {
 
 /** Yields the places of the values that JSON holds in another form, such as a Date. */
 export function* convertedValues(value: unknown, path: Path = []): Generator<Path> {
+  if (isRaw(value)) return;
   if (isPlain(value) ? !hasToJson(value) : Array.isArray(value)) for (const [key, item] of entriesOf(value)) yield* convertedValues(item, [...path, key]);
   else if (typeof value === "bigint" ? Number.isSafeInteger(Number(value)) : typeof value === "object" && value) yield path;
 }

@@ -1,4 +1,5 @@
 /** Declares a kind: its state, its handlers and its options. */
+import { checkCatchUp } from "./checks.js";
 import { marshal, received } from "./codec.js";
 import { type Context, type EmitOptions, Journal, Reject, Table, pack, text } from "./context.js";
 import { checkCalendar } from "./cron.js";
@@ -69,7 +70,7 @@ export interface ScheduleOptions {
   /** Shifts the intervals, which are counted from 1970-01-01 UTC. */
   afterMs?: number | undefined;
   /** After missed occurrences, fires for the oldest ("once"), the latest ("skip"), or "all". */
-  catchUp?: "once" | "skip" | "all" | undefined;
+  catchUp: "once" | "skip" | "all";
   /** The tenants in which it runs. The default is "default". */
   tenants?: readonly string[] | undefined;
 }
@@ -296,8 +297,9 @@ export class Kind<S extends object> {
   schedule<C extends object>(id: string, name: string, type: Message<C>, command: Given<C>, options: ScheduleOptions): void {
     const { cron, zone, everyMs, afterMs, catchUp, tenants } = options;
     checkCalendar(cron, zone);
+    checkCatchUp(catchUp);
     const data = marshal(type, command).toBase64();
-    const times = { cron, zone, every: seconds(everyMs), after: seconds(afterMs), catch_up: catchUp?.toUpperCase() };
+    const times = { cron, zone, every: seconds(everyMs), after: seconds(afterMs), catch_up: catchUp.toUpperCase() };
     this.definition.add("schedules", { name, id, tenants, command: this.definition.use(type), data, ...times });
   }
 

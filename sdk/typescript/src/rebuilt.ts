@@ -1,8 +1,9 @@
 /** Encodes a state or table entry, and finds the stored texts of the messages that a handler has rebuilt. */
 import { byNumber, encodeKey, marshal, marshalFor, ownOriginal, unmarshal } from "./codec.js";
-import { type JsonField, type Original, type Readings, type Replaced, step } from "./jsonfield.js";
-import { Pairing } from "./jsonpairs.js";
-import { treeOf } from "./jsontext.js";
+import { type JsonField, type Original, type Readings, type Replaced, loss, step } from "./jsonfield.js";
+import { Pairing, append } from "./jsonpairs.js";
+import { type Path, allContainers, treeOf } from "./jsontext.js";
+import { markOf } from "./marks.js";
 import { type Field, type Given, type Message, jsonOf } from "./schema.js";
 import { fieldOf, isMap } from "./values.js";
 
@@ -69,13 +70,24 @@ function* originals(type: Message<object>, message: object): Generator<Original>
   }
 }
 
+/** Pairs the messages that still have a text with the stored ones that had it, however much they have changed. */
+function sameTexts(type: Message<object>, stored: [Path, Original][][], messages: object[]): [number, number][] {
+  const owners = new Map<string | undefined, number[]>();
+  for (const [old, [first]] of stored.entries()) if (first) append(owners, first[1].text, old);
+  return messages.flatMap((message, index): [number, number][] => {
+    const [own] = originals(type, message), old = owners.get(own?.text)?.shift();
+    return old === undefined ? [] : [[index, old]];
+  });
+}
+
 /** Finds the stored message whose place each new one has. */
 class Matcher {
   private readonly found = new Map<object, Map<JsonField, Replaced>>();
   private readonly held: ReadonlySet<Original>;
   private readonly anyDropped: boolean;
+  private present?: unknown[];
 
-  constructor(private readonly readings: Readings, type: Message<object>, root: object) {
+  constructor(private readonly readings: Readings, type: Message<object>, private readonly root: object) {
     this.held = new Set(originals(type, root));
     this.anyDropped = [...readings.byText.values()].some((texts) => [...texts.values()].flat().some((original) => !this.held.has(original)));
   }
@@ -88,10 +100,10 @@ class Matcher {
       if (raw && json) {
         const original = this.original(json, raw), own = ownOriginal(message, json);
         if (!original || (own && (own.text === original.text || !certain))) continue;
-        this.found.set(message, new Map(this.found.get(message)).set(json, { original, guarded: certain && !this.held.has(original) }));
+        this.found.set(message, new Map(this.found.get(message)).set(json, { original, guarded: !this.held.has(original) }));
       } else if (raw && field.type.name === "message") {
         const inner = field.type.of(), isSingle = !field.key && field.shape !== "repeated", value = valueIn(message, name, field);
-        for (const [item, data] of isSingle ? [[value, raw] as const] : this.pairs(inner, field, value, raws)) {
+        for (const [item, data] of isSingle ? [[value, raw] as const] : this.pairs(inner, field, value, raws, [type.name, name])) {
           if (isObject(item) && isDelimited(data)) this.match(inner, item, data, certain && isSingle);
         }
       }
@@ -99,19 +111,47 @@ class Matcher {
     return this.found;
   }
 
+  /** Returns a reading of a stored text. If several messages had that text, it prefers one that was dropped. */
   private original(json: JsonField, raw: Uint8Array): Original | undefined {
-    return last(this.readings.byText.get(json)?.get(decoder.decode(raw)));
+    const all = this.readings.byText.get(json)?.get(decoder.decode(raw));
+    return all && (all.findLast((original) => !this.held.has(original)) ?? last(all));
   }
 
-  /** Returns the messages in an array or map, each with the stored one whose place it has. */
-  private pairs(type: Message<object>, { key }: Field<unknown>, value: unknown, raws: Uint8Array[]): [unknown, Raw | undefined][] {
+  /** Returns the messages in an array or map, each with the stored one whose place it has. It throws if a new one displaces an unknown key. */
+  private pairs(type: Message<object>, { key }: Field<unknown>, value: unknown, raws: Uint8Array[], place: Path): [unknown, Raw | undefined][] {
     if (key && isMap(value)) {
       const keyOf = (entry: Uint8Array) => String(last(byNumber(entry).get(1))), entries = new Map(raws.map((entry) => [keyOf(entry), last(byNumber(entry).get(2))]));
       return Array.from(value, ([name, item]) => [item, entries.get(keyOf(encodeKey(key, name)))]);
     }
     if (!this.anyDropped || !Array.isArray(value) || !value.every(isObject)) return [];
     const olds = raws.map((raw) => this.tree(type, raw)), news = value.map((item) => this.tree(type, marshalFor("draft", type, item)));
-    return Array.from(new Pairing(olds, news, [], () => false).pairs, ([index, old]) => [value[index], raws[old]]);
+    const stored = raws.map((raw) => [...this.storedIn(type, raw)]), pairing = new Pairing(olds, news, sameTexts(type, stored, value), () => false);
+    for (const old of pairing.replaced((index) => stored[index]?.some(([, { lostKey }]) => lostKey) === true)) {
+      for (const [path, original] of stored[old] ?? []) {
+        const key = this.droppedKey(original);
+        if (key) throw loss(key).within(...place, old, ...path);
+      }
+    }
+    return Array.from(pairing.pairs, ([index, old]) => [value[index], raws[old]]);
+  }
+
+  /** Yields the texts that were read from a stored message and those within it, with the names of their fields. */
+  private *storedIn(type: Message<object>, data: Uint8Array): Generator<[Path, Original]> {
+    const raws = byNumber(data);
+    for (const [name, { number, type: of, key }] of type.fields.values()) {
+      for (const raw of raws.get(number)?.filter(isDelimited) ?? []) {
+        const json = jsonOf(of), original = json && this.original(json, raw), inner = key ? last(byNumber(raw).get(2)) : raw;
+        if (original) yield [[name], original];
+        if (of.name === "message" && isDelimited(inner)) for (const [path, found] of this.storedIn(of.of(), inner)) yield [[name, ...path], found];
+      }
+    }
+  }
+
+  /** Returns an unknown key of a text, if the written message has neither its object nor a marked copy of that. */
+  private droppedKey({ reading: { root, copies } }: Original): Path | undefined {
+    this.present ??= [...allContainers(this.root)].flatMap((part) => [part, markOf(part as object)?.origin]);
+    const kept = new Set(this.present.map((part) => copies.get(part)));
+    return [...root.hiding((part) => kept.has(part.read))].find((part) => part.ownUnknownKey())?.ownUnknownKey();
   }
 
   /** Returns a message in the form of a JSON tree, with its JSON fields as their schemas return them. */

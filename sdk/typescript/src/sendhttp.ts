@@ -1,12 +1,13 @@
 /** Sends the HTTP requests of sink functions, and tells a failure to connect from a lost reply. */
 import { isRepeatable, longestTimeoutMs } from "./attempts.js";
 import { NotYet } from "./context.js";
-import { patient, withOwnConnection } from "./dispatchers.js";
+import { type Dispatcher, Observer, patient, withDispatcher } from "./dispatchers.js";
+import { causesOf } from "./failure.js";
 
 // After this time without a response, the fetch of Node.js and Bun gives up.
 const FETCH_TIMEOUT_MS = 300_000;
 
-// Node.js gives these codes only to failures before a request is sent. Some other codes also occur after that.
+// These codes occur only before a request is sent. They decide where its dispatcher cannot be observed.
 const NOT_CONNECTED = /^(ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT|UNABLE_TO_VERIFY_LEAF_SIGNATURE)$|^(?!ERR_SSL_).*CERT/;
 
 /**
@@ -34,18 +35,25 @@ function isUnsent({ code = "", syscall, errors }: Failure): boolean {
   return errors?.length ? errors.every(isUnsent) : syscall === "connect" || NOT_CONNECTED.test(code);
 }
 
+/** Returns the code of a failure to connect, or else the message of its innermost cause. */
+function describe(error: unknown): string {
+  const all = [error, ...causesOf(error)] as (Failure | undefined)[];
+  return all.find((one) => one?.syscall)?.code ?? all.at(-1)?.message ?? "aborted";
+}
+
 /** What differs between the runtimes' versions of fetch. */
 interface Fetcher {
   /** Completes the options of a request, so that it is sent once, and can wait for the given time. */
-  options(init: RequestInit, timeoutMs: number): object;
+  options(init: RequestInit & { dispatcher?: Dispatcher }, timeoutMs: number, observer: Observer): object;
   /** Returns the cause of an error that proves that no connection was made. */
   unsent(error: Failure): string | undefined;
 }
 
 const onNode: Fetcher = {
-  options(init, timeoutMs) {
+  options(init, timeoutMs, observer) {
+    if (init.dispatcher) return { ...init, dispatcher: observer.watch(init.dispatcher) };
     const dispatcher = timeoutMs > FETCH_TIMEOUT_MS && patient(timeoutMs);
-    return dispatcher ? { dispatcher, ...init } : init;
+    return dispatcher ? { ...init, dispatcher } : init;
   },
   unsent: ({ cause }) => (cause && isUnsent(cause) ? String(cause.code) : undefined),
 };
@@ -85,14 +93,15 @@ function fetcherFor(init: object): Fetcher {
  * outcome unknown. Use sendHttp only for a function's first request that has an effect.
  */
 export async function sendHttp(url: string | URL | Request, init: Omit<RequestInit, "redirect"> = {}): Promise<Response> {
-  const fetcher = fetcherFor(init), target = typeof url === "object" && "url" in url ? url : String(url);
+  const fetcher = fetcherFor(init), observer = new Observer(), target = typeof url === "object" && "url" in url ? url : String(url);
   // After a redirect, a refused connection would hide that the first request has arrived.
-  const start = () => fetch(target, { ...fetcher.options(init, longestTimeoutMs()), redirect: "manual" });
+  const start = () => fetch(target, { ...fetcher.options(init, longestTimeoutMs(), observer), redirect: "manual" });
   try {
     // A server can close a shared connection at any moment, which leaves its requests in doubt.
-    return await (fetcher === onNode && !isRepeatable() ? withOwnConnection(start) : start());
+    return await (fetcher === onNode ? withDispatcher(start, isRepeatable() ? undefined : "receiver", observer) : start());
   } catch (error) {
-    const failure = (error ?? {}) as Failure, cause = fetcher.unsent(failure);
+    const failure = (error ?? {}) as Failure, unsent = observer.isUnsent(error);
+    const cause = unsent === undefined ? fetcher.unsent(failure) : unsent ? describe(error) : undefined;
     if (cause === undefined) throw Bun ? asOnNode(failure) : error;
     throw new NoConnection(`${new URL(typeof target === "string" ? target : target.url).host}: ${cause}`);
   }

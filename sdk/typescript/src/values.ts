@@ -8,11 +8,14 @@ export const isMap = (value: unknown): value is Map<string | number, unknown> =>
 export const isSet = (value: unknown): value is Set<unknown> => value instanceof Set || hasTag(value, "Set");
 export const isBytes = (value: unknown): value is Uint8Array => value instanceof Uint8Array || hasTag(value, "Uint8Array");
 
+/** Reports whether a value is a result of JSON.rawJSON, which stands for its text. */
+export const isRaw = (value: unknown): value is { readonly rawJSON: string } => JSON.isRawJSON(value);
+
 /** Reports whether a value is an object that belongs to no class. */
 export function isPlain(value: unknown): value is Record<string, unknown> {
   if (!hasTag(value, "Object")) return false;
   const parent: unknown = Object.getPrototypeOf(value);
-  return parent === null || Object.getPrototypeOf(parent) === null;
+  return parent === null ? !isRaw(value) : Object.getPrototypeOf(parent) === null;
 }
 
 /** Returns the result of a function, or undefined if it throws. */
@@ -39,7 +42,7 @@ export function inheritedGetters(value: object): string[] {
   const parent = Object.getPrototypeOf(value) as object | null;
   if (!parent || !Object.getPrototypeOf(parent)) return [];
   const names = Object.entries(Object.getOwnPropertyDescriptors(parent)).filter(([, { get }]) => get).map(([name]) => name);
-  return [...names, ...inheritedGetters(parent)];
+  return [...names, ...inheritedGetters(parent)].filter((name) => !Object.hasOwn(value, name));
 }
 
 /** Copies arrays, plain objects, dates and bytes, at any depth. It can note each array and object in a map, by its copy. */

@@ -33,7 +33,7 @@ async function check() {
   ok(!(await reuses({ timeout: 3600e6 })));
   ok(!(await reuses({}, () => sendHttp(new global.Request(url)))));
   ok(await reuses({}, () => global.fetch(url)));
-  await run({}, async () => equal(await reuses(KEYED), "getBuiltinModule" in process));
+  await run({}, async () => ok(await reuses(KEYED)));
   await run(KEYED, async () => ok(!(await reuses({}))));
 
   const version = [2, 1].map((n) => Symbol.for(`undici.globalDispatcher.${n}`)).filter((symbol) => global[symbol]);

@@ -17,6 +17,19 @@ test("values come back", () => {
   equal(decode(Doc, parseObject('{"data":[9007199254740993,9007199254740994]}')).data.map(BigInt), [9007199254740993n, 9007199254740994n]);
 });
 
+test("raw JSON is stored as its text", () => {
+  const raw = JSON.rawJSON, long = "0.12345678901234567890123";
+  for (const text of ["19.90", long, "9007199254740993", "1e400", '"a"', "true", "null"]) {
+    equal(textOf({ data: raw(text) }), text);
+    equal(textOf({ data: { a: [1, { b: raw(text) }] } }), `{"a":[1,{"b":${text}}]}`);
+    const doc = read('{"a": 1.50, "b": 19.9}');
+    Object.assign(doc.data, { b: raw(text), c: [raw(text)] });
+    equal(textOf(doc), `{"a":1.50,"b":${text},"c":[${text}]}`);
+  }
+  equal(textOf({ data: { rawJSON: "1" } }), '{"rawJSON":"1"}');
+  throws(() => textOf({ data: [raw('"\\ud800"')] }), /surrogate/);
+});
+
 test("a response with fractions is parsed once", (t) => {
   const parse = t.mock.method(JSON, "parse");
   equal(parseObject('{"a":[0.30000000000000004,1e-7,1234567890123456.5],"b":"id:1e5"}').a[0], 0.1 + 0.2);
@@ -105,7 +118,7 @@ test("a put loads an unread entry only after reading unknown keys", () => {
 function merged(stored, read, next) {
   const merger = new Merger({ value: next, isTag: () => false, received: new Set(), isEqual: () => false }), root = Part.aligned(stored, read, (kept) => kept);
   merger.add({ root, read, copies: new Map(), isMap: (part) => "s" in part.read });
-  return [merger.merged(root), merger.lostKey()];
+  return [merger.merged(root), merger.lostKey() ?? merger.lostMember];
 }
 
 test("dropped elements are not compared with every new one", () => {
@@ -133,8 +146,9 @@ test("filtered elements stay until their array changes", () => {
 
 test("it is not guessed which of two equal scalars was removed", () => {
   for (const [stored, next, result] of [
-    [["gold", "plat", "a"], ["?", "a"], ["?", "a"]],
     [["gold", "plat", "a"], ["?", "?"], ["gold", "plat"]],
+    [["gold", "plat", "a"], ["a"], ["a"]],
     [["gold", "gold", "a"], ["?", "a"], ["gold", "a"]],
   ]) equal(merged(stored, ["?", "?", "a"], next), [result, undefined]);
+  equal(merged(["gold", "plat", "a"], ["?", "?", "a"], ["?", "a"])[1], []);
 });

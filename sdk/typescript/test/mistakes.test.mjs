@@ -42,6 +42,16 @@ test("a request must be returned, unless the handler refuses its message", () =>
   }), { reason: "NO" });
 });
 
+test("only what repeats needs catchUp", () => {
+  const timer = (options) => call((c, s, { User }) => (c.setTimer("t", User, {}, options), s));
+  for (const options of [{ everyMs: 5 }, { cron: "@daily" }, { months: 1 }]) {
+    throws(() => timer(options), /needs the option catchUp/);
+    timer({ ...options, catchUp: "all" });
+  }
+  timer({ afterMs: 5 });
+  throws(() => new App("a.v1").kind("box", Empty).schedule("a", "t", Empty, {}, { cron: "@daily" }), /needs the option catchUp/);
+});
+
 test("World finds promises and clocks", () => {
   const log = async () => undefined;
   throws(() => call((c, s) => (void log(), s)), /c\.background/);

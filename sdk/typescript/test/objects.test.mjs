@@ -65,6 +65,16 @@ async function check() {
   await rejects(new Client({ nodes: ["http://127.0.0.1"], fetch }).call(put, "a", Object.assign(new Basket(), { count: "2" })));
   deepEqual(sent, { ...plain, count: "2" });
 
+  const client = new Client({ nodes: ["http://127.0.0.1"], fetch });
+  for (const send of [client.submit, client.query]) {
+    for (const fields of [new Basket(), { lines: [new Price()] }, { byId: new Map([["a", new Price()]]) }]) {
+      await rejects(send.call(client, "order", "a", "Order", fields), /getter .*cents would not be sent.*toJSON/);
+    }
+    const own = { a: Object.assign(new Price(), { toJSON: () => 1 }), get b() { return 2; }, c: new (class { n = 3; })(), d: JSON.rawJSON("4.0") };
+    await rejects(send.call(client, "order", "a", "Order", own), { reason: "INVALID" });
+    deepEqual(sent, { a: 1, b: 2, c: { n: 3 }, d: 4 });
+  }
+
   execFileSync(process.execPath, ["--experimental-vm-modules", "--no-warnings", "--input-type=module", "--eval", IN_SANDBOX]);
 }
 

@@ -33,7 +33,7 @@ function manifest(names, options) {
     for (const name of names) {
       kind.sink(name, M, M, settings);
       kind.table(name, M);
-      kind.schedule("id", name, M, {}, { everyMs: 1000, tenants: names });
+      kind.schedule("id", name, M, {}, { everyMs: 1000, catchUp: "once", tenants: names });
     }
   }
   return app.manifest();

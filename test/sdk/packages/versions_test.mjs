@@ -4,7 +4,7 @@ import { deepEqual, equal, match, ok } from "node:assert/strict";
 import { randomInt, randomUUID } from "node:crypto";
 import { test } from "node:test";
 import * as v from "valibot";
-import { App, Empty, World, json, marshal, nested, str, unmarshal } from "writ";
+import { App, Empty, World, json, marshal, nested, replace, str, unmarshal } from "writ";
 import { z } from "zod";
 
 function stateOf(app, data) {
@@ -216,6 +216,43 @@ test("rebuilt messages keep their texts", () => {
     s.byName.set("k", rebuilt(s.byName.get("k")));
   });
   deepEqual([...stored.items, stored.byName.get("k")].map(({ data }) => data), [..."cba"].map((x) => text("m", x)));
+});
+
+test("a rebuilt message cannot drop an unknown key", () => {
+  const items = [..."abc"].map((name) => ({ name, data: `{"name":"${name}","x":1}` })), fresh = (name) => ({ name, data: { name: "z", plan: "free" } });
+  const work = (change) => workerOf(Account)({ items, byName: new Map([["k", items[0]]]) }, change);
+  for (const change of [
+    (s) => (s.items[1] = fresh("b")),
+    (s) => (s.items[1] = fresh("z")),
+    (s) => (s.items = s.items.map(({ name, data }) => ({ name: `${name}2`, data: { name: `${data.name}2`, plan: "free" } }))),
+    (s) => (s.items[0] = fresh("z")), // another message has the same text
+    (s) => s.byName.set("k", fresh("z")),
+  ]) match(String(work(change)), /data\.x: is stored/, String(change));
+  for (const [change, kept] of [
+    [(s) => (s.items = [...s.items.slice(1), fresh("d")]), 2],
+    [(s) => s.items.splice(1, 1), 2],
+    [(s) => (s.items = [Object.assign(s.items[1], { name: "y", data: Object.assign(s.items[1].data, { name: "y" }) })]), 1],
+    [(s) => (s.items = s.items.map(({ name, data }) => ({ name: `${name}2`, data: { ...data, name: `${name}2` } }))), 3],
+    [(s) => (s.items = s.items.map(({ data }) => ({ name: "same", data })).reverse()), 3],
+  ]) {
+    const result = work(change);
+    equal(result.items?.filter(({ data }) => data.includes('"x"')).length ?? result, kept, String(change));
+  }
+});
+
+test("one of two members that read as equal cannot be removed", () => {
+  const schema = z.object({ plans: z.array(Account.shape.plan) }), stored = '{"plans":["gold","platinum","free"]}';
+  match(changed(schema, stored, (old) => void old.plans.shift()), /data\.plans: has different stored members.*replace/);
+  equal(changed(schema, stored, (old) => void old.plans.pop()), '{"plans":["gold","platinum"]}');
+  equal(changed(schema, stored, (old) => ({ plans: old.plans.filter((plan) => plan !== "unknown") })), '{"plans":["free"]}');
+  equal(changed(schema, stored, (old) => replace(old, { plans: old.plans.slice(1) })), '{"plans":["unknown","free"]}');
+});
+
+test("raw JSON keeps its digits beside defaults, and is validated", () => {
+  const schema = z.object({ price: z.number(), on: z.boolean().default(true) });
+  equal(changed(schema, "", () => ({ price: JSON.rawJSON("19.90") })), '{"price":19.90,"on":true}');
+  equal(changed(schema, '{"price":1,"x":1}', (old) => ({ ...old, price: JSON.rawJSON("19.90") })), '{"price":19.90,"x":1}');
+  match(changed(schema, "", () => ({ price: JSON.rawJSON("true") })), /data\.price/);
 });
 
 test("a generated false or 0 is stored, even if another value is rare", () => {

@@ -25,6 +25,7 @@ const mistakes = {
   "emitsTo": (c, s) => (c.emit("thingz", "a", Thing, {}), s),
   "whole number": (c, s) => (c.setTimer("t", Thing, {}, { months: 1.5 }), s),
   "five fields": (c, s) => (c.setTimer("t", Thing, {}, { cron: "every day" }), s),
+  "needs the option catchUp": (c, s) => (c.setTimer("t", Thing, {}, { everyMs: 1000 }), s),
   "24 hours": (c) => c.replyLater(48 * 3600e3),
 };
 const err = things.command(app.message("Err", { text: str(1) }), Thing, (c, s, { text }) => mistakes[text](c, s));

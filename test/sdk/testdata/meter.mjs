@@ -14,7 +14,7 @@ const Reading = app.message("Reading", {
 const Meter = app.message("Meter", { last: nested(1, Reading), ticked: str(2) });
 const Tick = app.message("Tick", { text: str(1) });
 const meter = app.kind("meter", Meter);
-meter.schedule("clock", "often", Tick, { text: "tick" }, { everyMs: 1000, tenants: ["shop é"] });
+meter.schedule("clock", "often", Tick, { text: "tick" }, { everyMs: 1000, catchUp: "once", tenants: ["shop é"] });
 meter.schedule("clock", "yearly", Tick, { text: "tick" }, { cron: "0 3 1 1 *", zone: "Europe/Berlin", catchUp: "skip" });
 
 const readings = meter.journal("readings", Reading);

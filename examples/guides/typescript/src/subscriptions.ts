@@ -66,7 +66,7 @@ export const billAt = subscriptions.command(BillAt, Subscription, (c, s, cmd) =>
   } catch (error) {
     throw new Invalid("cron", (error as Error).message);
   }
-  c.setTimer("renew", Renew, {}, { cron: cmd.cron, zone: cmd.zone });
+  c.setTimer("renew", Renew, {}, { cron: cmd.cron, zone: cmd.zone, catchUp: "all" });
   // [END cron]
   return s;
 });

@@ -19,7 +19,7 @@ export const sell = tills.command(Sale, Till, (c, s, sale) => {
 // [END journal]
 
 // [START schedule]
-tills.schedule("main", "close", Close, {}, { cron: "0 3 * * *", zone: "Europe/Berlin" });
+tills.schedule("main", "close", Close, {}, { cron: "0 3 * * *", zone: "Europe/Berlin", catchUp: "once" });
 
 tills.command(Close, Till, (c, s) => {
   s.total_minor = 0;
