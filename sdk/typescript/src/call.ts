@@ -4,7 +4,7 @@ import { withDispatcher } from "./dispatchers.js";
 import { NotExecutedError, OutcomeUnknownError, type Problem, RejectedError, WritError } from "./errors.js";
 import { type JsonObject, isObject, parseObject } from "./json.js";
 import { TenantPin, type TokenTenant } from "./tenant.js";
-import { authorization } from "./token.js";
+import { authorization, waitFor } from "./token.js";
 import type { CallOptions } from "./types.js";
 
 const RETRIED = new Set(["NOT_EXECUTED", "OVERLOADED", "NOT_YET", "OUTCOME_UNKNOWN", "IN_FLIGHT"]);
@@ -41,6 +41,8 @@ export interface Request {
   /** Makes the request and its response carry protobuf. */
   typed?: true | undefined;
 }
+
+const TENANT_LOOKUP: Request = { method: "GET", path: "/v1/" };
 
 /** One HTTP request. It is aborted when its timer runs out, or when the caller's signal fires. */
 export class Attempt {
@@ -81,7 +83,9 @@ export class Call {
   private pauseMs = MIN_PAUSE_MS;
   private inDoubt = false;
   private readonly pin = new TenantPin();
-  /** What the client knew when the current attempt began, and the tenant that the attempt's answer has named. */
+  /** Whether this is a command whose every attempt expects the tenant that the client has learned. */
+  private readonly expectsTenant: boolean;
+  /** What the client knew when the current attempt, or the first one in doubt, began. Then the tenant that the latest answer has named. */
   private knownTenant: TokenTenant | undefined;
   private answeredTenant = "";
   /** Set once an attempt has got no answer, because the idle connections may have met the same fate. */
@@ -96,6 +100,7 @@ export class Call {
     const timeoutMs = options.timeoutMs ?? cluster.timeoutMs;
     if (!(timeoutMs > 0)) throw new RangeError(`timeoutMs is ${timeoutMs}: give a positive number`);
     this.index = cluster.preferred;
+    this.expectsTenant = cluster.learnsTenant && request.key !== undefined;
     const traceparent = cluster.traceparent?.();
     this.headers = { ...cluster.headers, ...request.headers, ...(traceparent && { traceparent: printable("the traceparent", traceparent) }) };
     this.deadline = performance.now() + timeoutMs;
@@ -103,6 +108,7 @@ export class Call {
 
   /** Repeats the request until a response has status 200 and the field expected. */
   async run(expected: string): Promise<JsonObject> {
+    if (this.expectsTenant && !this.cluster.ownTenant) await this.learnTenant();
     for (;;) {
       if (this.cluster.tokens.due) await this.awaitToken();
       const attempt = this.begin();
@@ -119,12 +125,36 @@ export class Call {
         attempt.end();
       }
       const body = parseObject(text);
+      if (this.request === TENANT_LOOKUP && response.status !== 401) { // any answer has the header, unless a proxy removes it
+        if (typeof body?.tenant === "string") this.cluster.noteTenant(this.token, encodeURIComponent(body.tenant));
+        if (this.cluster.ownTenant) {
+          this.succeeded();
+          return {};
+        }
+      }
       if (response.status === 200 && body?.[expected] !== undefined && (!this.request.key || body.executed === "yes")) {
         this.succeeded();
         return body;
       }
       await this.refused(response.status, body, response.headers.get("Retry-After"));
     }
+  }
+
+  /** Asks a node for the token's tenant, unless another call does so in time. A failure leaves the command unsent. */
+  private async learnTenant(): Promise<void> {
+    const { cluster, options: { signal } } = this;
+    if (cluster.lookup && !signal?.aborted) await waitFor(cluster.lookup, this.limit(), signal);
+    if (!cluster.ownTenant) {
+      const lookup = new Call(cluster, TENANT_LOOKUP, { signal, timeoutMs: Math.max(1, this.deadline - performance.now()) }).run("tenant");
+      const ended = () => void (cluster.lookup = undefined);
+      cluster.lookup = lookup.then(ended, ended);
+      await lookup.catch((error: unknown) => {
+        if (!(error instanceof WritError)) throw error;
+        this.attempts = error.attempts;
+        throw this.finalError(error);
+      });
+    }
+    this.index = cluster.preferred;
   }
 
   /** Waits until the next attempt has an up-to-date bearer token. */
@@ -142,7 +172,7 @@ export class Call {
     this.attempts++;
     this.token = this.cluster.tokens.value;
     Object.assign(this.headers, authorization(this.token));
-    this.knownTenant = this.cluster.ownTenant;
+    if (!this.expectsTenant || !this.inDoubt) this.knownTenant = this.cluster.ownTenant;
     this.answeredTenant = "";
     this.attemptBegan = performance.now();
     return new Attempt(this.options.signal);
@@ -156,7 +186,7 @@ export class Call {
   send({ signal }: Attempt): Promise<Response> {
     const { method, path, body, typed } = this.request;
     const encoding = typed ? `${path.includes("?") ? "&" : "?"}encoding=protobuf` : "";
-    const expected = this.pin.expected(this.token);
+    const expected = this.expectsTenant ? this.knownTenant?.tenant : this.pin.expected(this.token);
     const headers = expected ? { ...this.headers, "Writ-Expected-Tenant": expected } : this.headers;
     const start = () => this.cluster.fetch(this.node() + path + encoding, { method, body: body as NonNullable<RequestInit["body"]>, signal, redirect: "manual", headers });
     return this.needsNewConnection ? withDispatcher(start, "node") : start();
@@ -197,7 +227,15 @@ export class Call {
       throw this.describe(storedError(body));
     }
     this.doubt(body.executed === "unknown");
-    return this.retry(problemOf(body), RETRIED.has(String(body.reason)), 1000 * Number(retryAfter) || 0);
+    const problem = problemOf(body), { tenant, expected_tenant: expected } = problem.metadata ?? {};
+    if (this.expectsTenant && !this.inDoubt && status === 403 && tenant && expected) {
+      this.cluster.noteTenant(this.token, encodeURIComponent(tenant));
+      const { index } = this;
+      await this.retry(problem, true);
+      this.index = index; // while a change spreads, the next node may name the former tenant
+      return;
+    }
+    return this.retry(problem, RETRIED.has(String(body.reason)), 1000 * Number(retryAfter) || 0);
   }
 
   /** Handles an attempt that got no complete response. */

@@ -1,9 +1,13 @@
 import { RetryBudget } from "./budget.js";
+import { process } from "./node.js";
 import type { TokenTenant } from "./tenant.js";
 import { fetchWith } from "./tls.js";
 import { TokenSource } from "./token.js";
 import { currentTraceparent } from "./tracing.js";
 import type { ClientOptions } from "./types.js";
+
+// URL has normalized the host, so that each address has one spelling.
+const LOOPBACK = /^(localhost|127(\.\d+){3}|\[::1\]|\[::ffff:7f[\da-f]{2}:[\da-f]+\])$/;
 
 /** The validated addresses and credentials of a client. */
 export class Cluster {
@@ -19,11 +23,16 @@ export class Cluster {
   /** The latest tenant that a node has named, unless the client names one itself. */
   ownTenant: TokenTenant | undefined;
   readonly traceparent: ClientOptions["traceparent"];
+  /** Whether the client must know its tenant before a command. With the caller's own fetch, each request may have another. */
+  readonly learnsTenant: boolean;
+  /** The lookup of the tenant that is under way. It never fails. */
+  lookup: Promise<void> | undefined;
+  private readonly guardsToken: boolean;
   private readonly hasOwnFetch: boolean;
   /** Set once the caller's fetch seems to choose each request's token or tenant. One call then says nothing about the next. */
   private tenantVaries = false;
 
-  constructor({ nodes, token, tokenFile, tenant, timeoutMs, traceparent, tls, fetch: ownFetch }: ClientOptions) {
+  constructor({ nodes, token, tokenFile, insecure, tenant, timeoutMs, traceparent, tls, fetch: ownFetch }: ClientOptions) {
     this.traceparent = traceparent ?? currentTraceparent;
     if (!Array.isArray(nodes) || nodes.length === 0) {
       throw new TypeError("nodes must list the URL of at least one node, such as http://127.0.0.1:7401");
@@ -37,12 +46,25 @@ export class Cluster {
     if (tls && this.nodes.some((url) => url.startsWith("http:"))) throw new TypeError("a node's URL would not use TLS: write https://");
     if (tls && ownFetch) throw new TypeError("tls has no effect on your own fetch: give only one of them");
     this.tokens = new TokenSource({ token, tokenFile });
+    this.guardsToken = Boolean(token || tokenFile) && insecure !== true;
+    for (const url of this.nodes) this.checkPrivate(url);
+    this.learnsTenant = Boolean(token || tokenFile) && tenant === undefined && !ownFetch;
     if (tenant === "") throw new TypeError("the tenant is empty: name one, or leave it out for the token's own");
     if (tenant !== undefined) this.headers["Writ-Tenant"] = encodeURIComponent(tenant);
     this.timeoutMs = timeoutMs ?? 60_000;
     this.fetch = tls ? fetchWith(tls) : (url, init) => (ownFetch ?? fetch)(url, init); // browsers refuse fetch as a method of ours
     this.hasOwnFetch = Boolean(ownFetch);
     this.preferred = Math.floor(Math.random() * this.nodes.length);
+  }
+
+  /** Throws if others could read the token on its way to a node. */
+  checkPrivate(url: string): void {
+    if (!this.guardsToken) return;
+    const { protocol, hostname } = new URL(url);
+    if (LOOPBACK.test(hostname)) return;
+    const unverified = !("Deno" in globalThis) && process?.env?.NODE_TLS_REJECT_UNAUTHORIZED === "0"; // Deno asks for permission to read it
+    const fix = protocol === "http:" ? "write https://" : unverified && "unset NODE_TLS_REJECT_UNAUTHORIZED";
+    if (fix) throw new TypeError(`the token would be sent to ${url} without verified TLS: ${fix}, or give the option insecure (for a worker, also WRIT_INSECURE=1)`);
   }
 
   /** Remembers the tenant that a node has named for a token. */

@@ -100,6 +100,7 @@ export class Connections {
 
   /** Connects to a node that was learned of through the configured address seed. */
   private async connect(url: string, seed: string, leaving: boolean, token: string): Promise<Link> {
+    this.cluster.checkPrivate(url);
     const http = load(url.startsWith("https:") ? "https" : "http"), tls = url.startsWith("https:") ? load("tls") : undefined;
     const headers = { ...this.cluster.headers, ...authorization(token), Connection: "Upgrade", Upgrade: "writ-worker/1" };
     // Nodes behind a load balancer often have a certificate only for its name.

@@ -9,7 +9,7 @@ export interface TokenTenant {
   readonly tenant: string;
 }
 
-/** The tenant that the retries of one command expect. */
+/** The tenant that the retries of one command expect, in a client that cannot learn its tenant beforehand. */
 export class TenantPin {
   private tenant = "";
   /**

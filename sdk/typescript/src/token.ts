@@ -125,7 +125,7 @@ export class TokenSource {
 }
 
 /** Waits until a promise is fulfilled, the time has passed, or the signal fires. */
-function waitFor(promise: Promise<void>, ms: number, signal?: AbortSignal): Promise<void> {
+export function waitFor(promise: Promise<void>, ms: number, signal?: AbortSignal): Promise<void> {
   return new Promise((resolve) => {
     const wake = () => {
       clearTimeout(timer);

@@ -10,6 +10,8 @@ export interface TokenOptions {
   token?: string | (() => string | Promise<string>) | undefined;
   /** The path of a file that holds the token, in place of token. */
   tokenFile?: string | undefined;
+  /** Allows the token to be sent beyond loopback without verified TLS, for example in a service mesh that adds TLS. */
+  insecure?: boolean | undefined;
 }
 
 /** How a client reaches the cluster. */

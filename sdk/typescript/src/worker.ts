@@ -12,7 +12,7 @@ import type { TokenOptions } from "./types.js";
 import { VERSION } from "./version.js";
 import { Watchdog } from "./watchdog.js";
 
-/** How a worker reaches the cluster. The default token is in the file WRIT_WORKER_TOKEN_FILE, or else in WRIT_TOKEN. */
+/** How a worker reaches the cluster. The default token is in the file WRIT_WORKER_TOKEN_FILE, or else in WRIT_TOKEN. The default of insecure is WRIT_INSECURE. */
 export interface WorkerOptions extends TokenOptions {
   /** The URLs of some nodes' HTTP APIs, or of their load balancer. Default: WRIT_URL, or http://127.0.0.1:7401. */
   nodes?: readonly string[] | undefined;
@@ -54,12 +54,13 @@ export class Worker {
 
   /** Only the library uses this. */
   static async start(app: string, manifest: string, runTask: RunTask, runCall: RunCall, limits: Limits, options: WorkerOptions): Promise<Worker> {
-    const { WRIT_PRINT_MANIFEST, WRIT_URL, WRIT_CA, WRIT_READY_ADDR } = process.env, worker = new Worker(runTask);
+    const { WRIT_PRINT_MANIFEST, WRIT_URL, WRIT_CA, WRIT_INSECURE, WRIT_READY_ADDR } = process.env, worker = new Worker(runTask);
     if (WRIT_PRINT_MANIFEST) {
       writeManifest(manifest);
       return worker;
     }
-    const cluster = new Cluster({ nodes: options.nodes ?? (WRIT_URL || "http://127.0.0.1:7401").split(","), ...tokenOptions(options) });
+    const insecure = options.insecure ?? /^(1|t|true)$/i.test(WRIT_INSECURE ?? "");
+    const cluster = new Cluster({ nodes: options.nodes ?? (WRIT_URL || "http://127.0.0.1:7401").split(","), insecure, ...tokenOptions(options) });
     await cluster.tokens.refresh(0);
     if (options.tls && options.ca !== undefined) throw new TypeError("give only one of tls and ca");
     const ca = options.ca ?? options.tls?.ca ?? WRIT_CA, hasFiles = options.tls || (ca && !options.ca);
