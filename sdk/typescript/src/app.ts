@@ -92,7 +92,8 @@ export class App {
   /** Returns the line of JSON that "writ deploy" stores. Its hash identifies this version of the app. */
   manifest(): string {
     const protos = protoFiles(this.types()), kinds = Array.from(this.definitions.values(), (kind) => kind.manifest());
-    return JSON.stringify(canonical(JSON.parse(JSON.stringify({ app: this.name, protos, emits_to: this.options.emitsTo, kinds }))));
+    const { emitsTo = [] } = this.options, hasSinks = emitsTo.length > 0 || kinds.some(({ sinks }) => sinks);
+    return JSON.stringify(canonical(JSON.parse(JSON.stringify({ app: this.name, protos, emits_to: emitsTo, full_requests: hasSinks, kinds }))));
   }
 
   /** Runs the handlers for a cluster until SIGTERM or Ctrl-C. It needs Node.js. */
@@ -172,10 +173,12 @@ export class App {
   }
 
   private runStep(turn: Turn): Result {
-    const { task, step: { handler: role, message, source, saga }, stored } = turn;
+    const { task, step: { handler: role, message, source, saga, answer }, stored } = turn;
     const kind = this.definitions.get(task.kind);
-    const handler = kind?.handlers.get(role === "answer" ? `answer ${source?.kind} ${message.type}` : saga ? `saga ${message.type} ${saga.step}` : `${role} ${message.type}`);
-    if (!kind || !handler) throw new Error(`the kind ${task.kind} has no handler for the ${role} ${message.type}`);
+    const key = role === "answer" ? `${answer?.unknown ? "unknown answer" : "answer"} ${source?.kind} ${message.type}`
+      : saga ? `saga ${message.type} ${saga.step}` : `${role} ${message.type}`;
+    const handler = kind?.handlers.get(key);
+    if (!kind || !handler) throw new Error(`the kind ${task.kind} has no handler for the ${key}`);
     const state = (turn.state = unmarshal(kind.state, stored));
     let { result } = turn;
     try {

@@ -281,7 +281,8 @@ const newKey = () => crypto.getRandomValues(new Uint8Array(16)).toHex();
 
 function outcomeOf<R>(body: JsonObject, key: string, attempts: number): T.Outcome<R> {
   const acceptedAt = typeof body.accepted_at === "string" ? new Date(body.accepted_at) : undefined;
-  return { reply: body.reply as R, replayed: body.replayed === true, version: Number(body.version ?? 0), acceptedAt, key, attempts } as T.Outcome<R>;
+  const replayed = body.replayed === true, notCompared = body.not_compared === true;
+  return { reply: body.reply as R, replayed, notCompared, version: Number(body.version ?? 0), acceptedAt, key, attempts } as T.Outcome<R>;
 }
 
 function entitiesOf(kind: string, { entities }: JsonObject, convert: Convert): T.Entity<unknown>[] {

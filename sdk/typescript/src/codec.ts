@@ -163,6 +163,7 @@ function encode(type: Message<object>, message: object, depth: number, purpose: 
   for (const [name, field] of type.fields.values()) {
     try {
       const given = fieldOf(values, name);
+      if (given === undefined && field.traits.given && purpose === "result") throw new TypeError("the reply lacks this enum: return it, or declare its default");
       if (given === undefined) continue;
       const value = field.traits.variant ? variantValue(type, name, field.traits.variant, given) : given;
       const json = jsonOf(field.type);

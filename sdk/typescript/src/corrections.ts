@@ -119,7 +119,8 @@ function lacksField(type: Message<object>, sent: unknown[], output: unknown[]): 
   });
 }
 
-function elementsOf({ shape, traits }: Field<unknown>, value: unknown): unknown[] {
+/** Returns the values in a field, whichever shape it has. */
+export function elementsOf({ shape, traits }: Field<unknown>, value: unknown): unknown[] {
   if (traits.variant) return get(value, "case") === traits.variant ? [get(value, "value")] : [];
   if (shape === "repeated" || shape === "map") return keysOf(value).map((key) => get(value, key));
   return value === undefined || value === null ? [] : [value];

@@ -1,4 +1,5 @@
 /** Validates calendars as a node does, so that a mistake shows in tests. */
+import { ZONES } from "./zones.js";
 
 const MONTHS = "january february march april may june july august september october november december".split(" ");
 const WEEKDAYS = "sunday monday tuesday wednesday thursday friday saturday".split(" ");
@@ -7,23 +8,11 @@ const FIELDS: [name: string, low: number, high: number, names: string[]][] = [
 ];
 const MONTH_DAYS = [31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
 
-// Intl takes long to look up a zone. It also knows only some hundred, so this set stays small.
-const knownZones = new Set(["", "Factory"]);
-
 /** Throws a RangeError for an invalid cron expression or time zone. */
 export function checkCalendar(cron = "", zone = ""): void {
   const problem = cron && cronProblem(cron);
   if (problem) throw new RangeError(`the cron expression "${cron.slice(0, 64)}" is not valid: ${problem}`);
-  if (knownZones.has(zone)) return;
-  let canonical: string | undefined;
-  try {
-    canonical = new Intl.DateTimeFormat("en", { timeZone: zone }).resolvedOptions().timeZone;
-  } catch { /* reported below */ }
-  // Unlike a node, Intl ignores case and accepts offsets.
-  if (!canonical || !/^[A-Z]/.test(zone) || (canonical !== zone && canonical.toLowerCase() === zone.toLowerCase())) {
-    throw new RangeError(`"${zone.slice(0, 64)}" is not an IANA time zone, such as Europe/Berlin`);
-  }
-  if (knownZones.size < 1000) knownZones.add(zone);
+  if (zone && !ZONES.has(zone)) throw new RangeError(`"${zone.slice(0, 64)}" is not an IANA time zone, such as Europe/Berlin`);
 }
 
 function cronProblem(text: string): string | undefined {

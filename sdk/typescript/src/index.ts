@@ -14,7 +14,7 @@ export { checkCalendar } from "./cron.js";
 export type { SinkCall, SinkFunction } from "./functions.js";
 export { decode } from "./json.js";
 export { Source } from "./kind.js";
-export type { Answer, Command, CommandOptions, Kind, KindOptions, Pending, Query, QueryOptions, Requester, Saga, SagaOptions, ScheduleOptions, Sink, StepOptions } from "./kind.js";
+export type { Answer, Command, CommandOptions, Kind, KindOptions, Pending, Query, QueryOptions, Requester, Saga, SagaOptions, ScheduleOptions, Sink, StepOptions, UnknownAnswer } from "./kind.js";
 export { replace } from "./marks.js";
 export type { Rejection } from "./protocol.js";
 export { bigint, bool, bytes, choice, date, decimal, float, int, json, literal, nested, oneof, str, time, uuid } from "./schema.js";

@@ -1,6 +1,6 @@
 import { readJson, unmarshal } from "./codec.js";
 import { JsonError, LONG_INTEGER, isInteger, isRounded, parse, stringify } from "./jsontext.js";
-import { type Given, type Message, type ValueType, jsonOf } from "./schema.js";
+import { type Given, type Message, type ValueType, jsonOf, zero } from "./schema.js";
 import { readText } from "./text.js";
 import { fieldOf, inheritedGetters, isBytes, isDate, isMap, isSet } from "./values.js";
 
@@ -37,7 +37,7 @@ export function withGetters(type: Message<object>, message: unknown): unknown {
   if (!isObject(message) || isMap(message) || "toJSON" in message) return message;
   const copy: Record<string, unknown> = { ...message };
   for (const [name, { type: of, key, traits }] of type.fields.values()) {
-    const value = fieldOf(message, name);
+    const given = fieldOf(message, name), value = given === undefined && traits.given ? zero(of) : given; // as in protobuf
     const convert = (item: unknown) => (of.name === "message" && !traits.variant ? withGetters(of.of(), item) : item);
     if (jsonOf(of) && value !== undefined) {
       copy[name] = parse(jsonOf(of)?.write(value, undefined, undefined, "input", () => `${type.name}.${name}`) ?? "", JSON.rawJSON);

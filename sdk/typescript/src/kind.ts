@@ -95,8 +95,15 @@ export interface Answer<Q, R> extends Required<Omit<RawAnswer, "reply" | "declin
   expired?: boolean;
   /** The whole rejection, if an entity has declined the request. */
   rejection?: Rejection;
-  /** True if an entity has deferred its reply and not completed it. declined is set, but it may have had an effect. */
-  unknown?: boolean;
+}
+
+/** A request to an entity that has deferred its reply, and has not completed it. The request may have had an effect. */
+export interface UnknownAnswer<C> {
+  request: C;
+  /** REPLY_TIMEOUT or REPLY_ABANDONED. */
+  reason: string;
+  /** An explanation for people. */
+  message: string;
 }
 
 /** A command whose reply is deferred. Only its first completion counts. */
@@ -114,6 +121,11 @@ type Entry = Record<string, unknown>;
 const seconds = (ms?: number) => (ms === undefined ? undefined : `${(ms / 1000).toFixed(6)}s`);
 const rejectionOf = (raw?: Partial<Rejection>): Rejection => ({ code: 0, reason: "", message: "", details: {}, ...raw });
 const settingsText = (settings?: object) => (settings ? JSON.stringify(settings) : "");
+
+/** Keeps a program without types from taking a missing property for a known outcome. */
+function refuseUnknown(): never {
+  throw new TypeError("an answer has no property unknown: move that branch into the requester's onUnknown handler");
+}
 
 /** Gives an app's default settings to its sinks. */
 export class SinkDefaults {
@@ -220,9 +232,10 @@ export class Definition {
 
   onAnswer<S, Q extends object, R extends object>(from: string, request: Message<Q>, replyType: Message<R>, handler: Handler<S, Answer<Q, R>>): void {
     this.handle(`answer ${from} ${request.name}`, handler, (data, c) => {
-      const { reply, declined, rejection, unknown = false, expired = false, settled = false, id = "", status = 0, headers = {}, body = EMPTY } = c.turn.step.answer ?? {};
-      const ofEntity = rejection && { rejection: rejectionOf(rejection), unknown };
-      return { request: received(request, data), reply: received(replyType, reply?.data ?? EMPTY), declined, expired, settled, id, status, headers, body, ...ofEntity } as Answer<Q, R>;
+      const { reply, declined, rejection, expired = false, settled = false, id = "", status = 0, headers = {}, body = EMPTY } = c.turn.step.answer ?? {};
+      const ofEntity = rejection && { rejection: rejectionOf(rejection) };
+      const answer = { request: received(request, data), reply: received(replyType, reply?.data ?? EMPTY), declined, expired, settled, id, status, headers, body, ...ofEntity };
+      return Object.defineProperty(answer, "unknown", { get: refuseUnknown }) as Answer<Q, R>;
     });
   }
 
@@ -502,12 +515,27 @@ export class Requester<S, C extends object, R extends object, K = never> {
   onAnswer(handler: Handler<S, Answer<C, R>>): void {
     const d = this.definition, { kind, message, reply } = this.to;
     d.onAnswer(kind, message, reply, handler);
-    d.add("requests", { kind, command: d.use(message), reply: d.use(reply) });
+    const unknown = { toJSON: () => (d.handlers.has(`unknown answer ${kind} ${message.name}`) ? "HANDLE" : "PARK") }; // onUnknown may come later
+    d.add("requests", { kind, command: d.use(message), reply: d.use(reply), unknown });
+  }
+
+  /** Declares the handler that gets a request whose outcome is unknown, in place of an answer. Without it, such a request parks. */
+  onUnknown(handler: Handler<S, UnknownAnswer<C>>): void {
+    const { kind, message: command } = this.to;
+    this.definition.handle(`unknown answer ${kind} ${command.name}`, handler, (data, c) => {
+      const { reason, message } = rejectionOf(c.turn.step.answer?.rejection);
+      return { request: received(command, data), reason, message };
+    });
   }
 }
 
 /** An external system to which a kind sends requests Q, and which replies with R. */
 export class Sink<S, Q extends object, R extends object> {
+  /** Only the library uses this. */
+  get acceptsUnknownEnums(): boolean {
+    return this.entry.accept_unknown_enums === true;
+  }
+
   constructor(
     private readonly definition: Definition, readonly name: string, readonly request: Message<Q>, readonly reply: Message<R>, private readonly entry: Entry,
   ) {}

@@ -60,6 +60,7 @@ function options(field: Field<unknown>): string {
   }
   if (text) parts.push(`default: ${quoted(text.default)}`);
   if (traits.required) parts.push("required: true");
+  if (traits.given) parts.push("given: true");
   if ((traits.required && !traits.variant && !jsonOf(type)) || emptyIsNoDefault(field)) parts.push("default_if_unset: true");
   return parts.length > 0 ? `/*writ [(.writ.schema.v1.field) = {${parts.join(", ")}}] */` : "";
 }

@@ -1,7 +1,7 @@
 /** Drives the real runtime, which the writ binary runs in virtual time. */
 import type { App } from "./app.js";
-import { unmarshal } from "./codec.js";
-import { pack, packInput, refusalOf } from "./context.js";
+import { marshalFor, unmarshal } from "./codec.js";
+import { packInput, refusalOf } from "./context.js";
 import { NotExecutedError, OutcomeUnknownError, type Problem, RejectedError, WritError } from "./errors.js";
 import type { Command, Kind, Query, Sink } from "./kind.js";
 import { Link, encodeFrame, encodeResults } from "./link.js";
@@ -166,7 +166,7 @@ export class Runtime {
   /** Plays the external system behind a sink, in place of its function. The receiver declines a request by throwing Reject. */
   async answer<S, Q extends object, R extends object>(sink: Sink<S, Q, R>, receiver: (request: Q) => Given<R>): Promise<void> {
     const known = [...this.receivers.keys()].some((key) => key.startsWith(`${sink.name} `));
-    this.receivers.set(`${sink.name} ${sink.request.name}`, (data) => pack(sink.reply, receiver(unmarshal(sink.request, data))));
+    this.receivers.set(`${sink.name} ${sink.request.name}`, (data) => ({ type: sink.reply.name, data: marshalFor("result", sink.reply, receiver(unmarshal(sink.request, data))) }));
     if (this.sinkFunctions || !known) await this.request({ type: "answer", kind: sink.name, request: sink.request.name });
   }
 

@@ -30,8 +30,8 @@ export class Field<T> {
     readonly type: ValueType,
     readonly shape: "plain" | "optional" | "repeated" | "map" = "plain",
     readonly key?: ValueType,
-    /** variant is the field's name within a union. */
-    readonly traits: { readonly required?: boolean; readonly variant?: string } = {},
+    /** variant is the field's name within a union. given marks an enum without a default, which JSON and a sink's reply must have. */
+    readonly traits: { readonly required?: boolean; readonly variant?: string; readonly given?: boolean } = {},
   ) {
     if (!Number.isInteger(number) || number < 1 || number >= 2 ** 29 || (number >= 19000 && number <= 19999)) {
       throw new RangeError(`${number} is not a protobuf field number: count from 1`);
@@ -152,7 +152,10 @@ export function json<O = JsonValue, I = never>(
   return new Field(number, { name: "string", json: new JsonField(number, schema, options.removedKeys) }, "optional") as NullableField<never>;
 }
 
-/** One of some strings. The default is the first, unless the options name another. Former names read as their member. */
+/**
+ * One of some strings. Former names read as their member. Without a default, a command in JSON and a sink's reply must
+ * give the field, and stored data without it reads as the first member.
+ */
 export function literal<N extends string, D extends N = N>(
   number: number, values: readonly N[], options: { default?: D | undefined; formerNames?: Readonly<Record<string, readonly string[]>> | undefined } = {},
 ): Field<N> {
@@ -164,7 +167,7 @@ export function literal<N extends string, D extends N = N>(
   if (members.size > values.length || !former.every(([, names]) => Array.isArray(names))) {
     throw new TypeError(`field ${number}: write formerNames as { member: ["former"] }`);
   }
-  return new Field(number, { name: "string", text: { members, default: first } });
+  return new Field(number, { name: "string", text: { members, default: first } }, "plain", undefined, enumTraits(first, options.default));
 }
 
 /** A nested message. Pass a function if the message is declared later, or contains itself. */
@@ -172,10 +175,18 @@ export function nested<T extends object>(number: number, of: Message<T> | (() =>
   return new Field(number, { name: "message", of: typeof of === "function" ? of : () => of }, "optional");
 }
 
-/** An enum. Its value is a member's name, or the number of a member that only a newer version declares. */
-export function choice<N extends string>(number: number, of: Enum<N>): Field<N | number> {
-  return new Field(number, { name: "enum", of });
+/**
+ * An enum. Its value is a member's name, or the number of a member that only a newer version declares. A command in JSON
+ * and a sink's reply must give the field, unless the options name the member 0 as its default.
+ */
+export function choice<N extends string>(number: number, of: Enum<N>, options: { default?: NoInfer<N> | undefined } = {}): Field<N | number> {
+  const first = of.names.get(0) ?? "";
+  if ((options.default ?? first) !== first) throw new TypeError(`field ${number}: its default must be ${first}, which protobuf reads for an absent field`);
+  return new Field(number, { name: "enum", of }, "plain", undefined, enumTraits(first, options.default));
 }
+
+/** A member such as STATUS_UNSPECIFIED already says that the field was not given. */
+const enumTraits = (first: string, declared: string | undefined) => ({ given: declared === undefined && !first.endsWith("UNSPECIFIED") });
 
 function checkName(name: string, pattern = /^[A-Za-z_]\w*(\.[A-Za-z_]\w*)+$/): void {
   if (!pattern.test(name) || name === "__proto__") throw new TypeError(`"${name}" is not a valid protobuf name${pattern === SHORT_NAME ? `: rename it, ${USE_JSON}` : ""}`);

@@ -2,13 +2,16 @@
 import type { App } from "./app.js";
 import { Changes } from "./changes.js";
 import { exceededLimit } from "./checks.js";
-import { unmarshal } from "./codec.js";
-import { Journal, pack, packInput, refusalOf } from "./context.js";
+import { marshalFor, unmarshal } from "./codec.js";
+import { Journal, packInput, refusalOf } from "./context.js";
+import { elementsOf } from "./corrections.js";
 import { NotExecutedError, OutcomeUnknownError, RejectedError, WritError } from "./errors.js";
 import { step as jsonStep } from "./jsonfield.js";
 import type { Command, Kind, Query, Sink } from "./kind.js";
 import { type Address, EMPTY, type Emission, type Packed, type RawAnswer, type Rejection, type Result, type Step, type Timer, compare, micros, succeeded } from "./protocol.js";
-import type { Given, Input, Message } from "./schema.js";
+import { type Given, type Input, type Message, textOf } from "./schema.js";
+import { textProblem } from "./text.js";
+import { fieldOf } from "./values.js";
 
 const MAX_MESSAGES = 100_000;
 
@@ -90,7 +93,9 @@ export class World {
   answer<S, Q extends object, R extends object>(sink: Sink<S, Q, R>, receiver: (request: Q) => Given<R>): void {
     this.sinks.set(`answer ${sink.name} ${sink.request.name}`, (data) => {
       try {
-        return { status: 200, reply: pack(sink.reply, receiver(unmarshal(sink.request, data))) };
+        const reply = receiver(unmarshal(sink.request, data));
+        checkFits(sink.reply, reply, sink.acceptsUnknownEnums);
+        return { status: 200, reply: { type: sink.reply.name, data: marshalFor("result", sink.reply, reply) } };
       } catch (error) {
         const rejection = refusalOf(error)?.reject;
         if (rejection) return { status: 402, declined: rejection.reason };
@@ -173,7 +178,7 @@ export class World {
     jsonStep.generated = false;
     const [result = {}] = this.app.runTask(task), [again] = onAnotherDay(() => this.app.runTask(task));
     if (result.error || result.need) throw new Error(`the handler of ${step.message.type} failed: ${result.error ?? "it uses a foreign table"}`);
-    if (textOf(result) !== textOf(again) && !jsonStep.generated) {
+    if (digest(result) !== digest(again) && !jsonStep.generated) {
       throw new Error(`the handler of ${step.message.type} depends on more than its arguments: use c.time for the time, and a sink for other systems`);
     }
     const excess = this.options.checkLimits !== false && exceededLimit(result);
@@ -233,6 +238,20 @@ export class World {
   }
 }
 
+/** Throws for a receiver's reply that a node would park. */
+function checkFits(message: Message<object>, reply: object, acceptsUnknownEnums: boolean): void {
+  const parked = (name: string, problem: string) => new Error(`a node would park this reply, because ${message.name}.${name} ${problem}`);
+  for (const [name, field] of message.fields.values()) {
+    const { type, traits } = field, value = fieldOf(reply ?? {}, name), text = textOf(type);
+    if (value === undefined && traits.required) throw parked(name, "is required");
+    for (const item of elementsOf(field, value)) {
+      if (type.name === "message") checkFits(type.of(), item as object, acceptsUnknownEnums);
+      const isUndeclared = type.name === "enum" ? typeof item === "number" && !type.of.names.has(item) : text?.members && textProblem(text, String(item));
+      if (isUndeclared && !acceptsUnknownEnums) throw parked(name, `has the undeclared member ${String(item)}`);
+    }
+  }
+}
+
 /** Runs a function with the clock set ahead. Two runs of a handler would otherwise often share a millisecond. */
 function onAnotherDay<T>(run: () => T): T {
   const real = Date, now = () => real.now() + 400 * 86_400_000 + 3_661_001;
@@ -247,7 +266,7 @@ function onAnotherDay<T>(run: () => T): T {
   }
 }
 
-function textOf(result?: Result): string {
+function digest(result?: Result): string {
   return JSON.stringify(result, (_, value: unknown) => (value instanceof Uint8Array ? value.join() : value));
 }
 

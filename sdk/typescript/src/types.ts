@@ -130,6 +130,8 @@ export interface Outcome<T> {
   reply: T;
   /** True if an earlier attempt with the same key executed it. */
   replayed: boolean;
+  /** True for a replay whose fields could not be compared with the first attempt's, because the command's schema has changed. */
+  notCompared: boolean;
   version: number;
   acceptedAt?: Date;
   key: string;

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import test from "node:test";
-import { App, NotYet, Reject, Runtime, World, exploreFailures, gather, int, sendHttp } from "writ";
+import { App, Empty, NotYet, Reject, Runtime, World, exploreFailures, gather, int, sendHttp, str } from "writ";
 import * as conformance from "./conformance.mjs";
 import { app, cancel, charges, place, refunds, restock, shipments, stock } from "./order.mjs";
 import { vendor } from "./vendor.mjs";
@@ -81,6 +81,23 @@ test("a reply with a copy", async () => {
 test("an unsent request", (t) => {
   t.mock.method(place, "cancel", (c) => charges.call(c.id, {}));
   return assert.rejects(withRuntime(app, (runtime) => runtime.call(cancel, "o1", {})), /made a request .*Charge that is never sent/);
+});
+
+test("an unknown outcome has a handler of its own, or parks", async () => {
+  const ask = async (handlesUnknown) => {
+    const asking = new App("asking.v1"), Note = asking.message("Note", { text: str(1) }), notes = asking.kind("note", Note);
+    const asks = notes.requester(notes.command(Note, Empty, (c) => c.replyLater(1000)));
+    const begin = notes.command(Empty, Empty, (c) => (asks.emit(c, "b", { text: "hello" }), {}));
+    asks.onAnswer((c, s) => void (s.text = "answered"));
+    if (handlesUnknown) asks.onUnknown((c, s, { request, reason }) => void (s.text = `${c.source.id} ${request.text} ${reason}`));
+    await withRuntime(asking, async (runtime) => {
+      await runtime.call(begin, "a", {});
+      await runtime.advance(60000);
+      assert.equal((await runtime.get(notes, "a")).text, handlesUnknown ? "b hello REPLY_TIMEOUT" : "");
+    });
+  };
+  await ask(true);
+  await assert.rejects(ask(false), /UNHANDLED_UNKNOWN/);
 });
 
 test("a hold, a retry and a reason", () => withRuntime(app, async (runtime) => {

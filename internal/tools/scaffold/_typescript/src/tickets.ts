@@ -1,7 +1,7 @@
 /** Sells tickets. No seat is sold twice, and every ticket reaches its guest. */
 import { App, Invalid, Reject, int, str } from "./writ/index.js";
 
-export const app = new App("tickets.v1", { plainDecimals: true });
+export const app = new App("tickets.v1");
 
 // The numbers identify the fields in stored data. You can rename a field, but never change or reuse its number.
 const Show = app.message("Show", { free: int(1) });
