@@ -141,11 +141,11 @@ export class Connections {
     if (tokens.absence) throw new Error(tokens.absence);
     let token = tokens.value;
     const takesCalls = !this.stopping, link = await this.connect(url, seed, !takesCalls, token);
-    let id = "", refusal = "";
+    let id = "", reports = false, refusal = "";
     const status = () => this.calls.status(link, id, this.missing() === 0);
     const report = () => {
       if (!id) return;
-      const room = this.calls.limits.frame(link);
+      const room = reports && this.calls.limits.frame(link);
       if (room) link.report(room);
       if (tokens.latest() !== token) {
         token = tokens.value;
@@ -161,6 +161,7 @@ export class Connections {
         const frame = await link.receive();
         if (frame.done) this.calls.committed(link, frame.done);
         if (frame.type === "ping") {
+          reports = frame.reports === true;
           if (frame.reason && frame.reason !== refusal) console.error(`writ: ${url} does not accept the new token yet: ${frame.reason}`);
           refusal = frame.reason ?? "";
           const first = !id;

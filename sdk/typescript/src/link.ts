@@ -13,6 +13,7 @@ export interface Frame {
   ticket?: string;
   fence?: number;
   done?: number[];
+  reports?: boolean;
   forget?: boolean;
   announce?: boolean;
   may_skip?: boolean;
