@@ -16,7 +16,6 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/internal/base/format"
 	"writ/internal/base/util/trace"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -100,9 +99,6 @@ func TestEventsShareARecord(t *testing.T) {
 		"panic":     {[][]int64{{1}, {panics}, {3}}, nil, []uint64{1, 0, 1}, 4, 2, 0},
 		"deletion":  {[][]int64{{1, times, deletes}, {3, 4}}, nil, []uint64{3, 2}, 7, 3, 0},
 		"no rows":   {[][]int64{{1}, {}, {3}}, nil, []uint64{1, 0, 1}, 4, 1, 0},
-		"format 1": {[][]int64{{1, 2}, {3}}, func(c *actors.Config) {
-			c.Format = func() uint32 { return format.Base }
-		}, []uint64{2, 1}, 6, 3, 0},
 		"limit": {[][]int64{{1, 2}, {3}}, func(c *actors.Config) {
 			c.Limits = actors.DefaultLimits()
 			c.Limits.State, c.Limits.Event, c.Limits.Reply, c.Limits.Record = 10, 10, 10, 80

@@ -11,7 +11,6 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/internal/base/format"
 	"writ/internal/base/util/wait"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -88,23 +87,6 @@ func TestNamedKey(t *testing.T) {
 	}
 	_, err := w.submit(submitted{ref: payer, key: "3", command: &text{Value: "named"}})
 	wantReason(t, err, entity.HandlerPanic)
-}
-
-// A node of an earlier release sends the event's id, so every node must until the upgrade.
-func TestNoCausesBeforeTheirFormat(t *testing.T) {
-	t.Parallel()
-	w := newSinkWorld(t, keyedSink, statuses(), func(c *actors.Config) { c.Format = func() uint32 { return format.Causes - 1 } })
-	w.must(payer, "1", &text{Value: "event"})
-	w.drained(payer, outlet, 1)
-	w.must(payer, "2", &text{Value: "twice"})
-	w.drained(payer, outlet, 3)
-	for _, call := range w.ledger().GetEnded() {
-		if call.GetIdempotencyKey() != "" || !slices.Contains(w.requests(), call.GetEventId()) {
-			t.Errorf("call %v, requests %v", call, w.requests())
-		}
-	}
-	_, err := w.submit(submitted{ref: payer, key: "3", command: &text{Value: "named k"}})
-	wantReason(t, err, entity.NotExecuted)
 }
 
 // The timer is due while the cluster is held. Once released, its call is one that the old cluster may have made.

@@ -15,6 +15,7 @@ import (
 	"writ/actors"
 	"writ/actors/entity"
 	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/internal/base/task"
 	"writ/internal/base/timerrole"
 	recordv1 "writ/proto/writ/record/v1"
@@ -376,7 +377,7 @@ func TestRecurringWaveIsPaced(t *testing.T) {
 }
 
 func TestOldTimelinesLeaveBehindDueTimers(t *testing.T) {
-	withUpkeep(t, format.FinishedApart-1, func(u *upkeep) {
+	withUpkeep(t, former.FinishedApart-1, func(u *upkeep) {
 		const sagas = 2500
 		for i := range sagas {
 			u.beginSaga(fmt.Sprint(i))

@@ -8,7 +8,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/internal/base/format"
 	"writ/internal/base/util/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -47,14 +46,6 @@ func TestDirectCallsTakeOneRecordEachAndLeaveNothing(t *testing.T) {
 		if id := w.sagas()[0].GetSaga().GetSteps()[0].GetRequests()[0].GetCall().GetExternalId(); !w.keys[id] {
 			w.t.Errorf("the timeline has the id %q, which the receiver does not know", id)
 		}
-	})
-}
-
-func TestDirectCallsNeedTheirFormat(t *testing.T) {
-	inSagaWorld(t, true, func(w *sagaWorld) {
-		w.meta.Load().ActiveFormat = format.DirectCalls - 1
-		w.start("$a", "")
-		w.wantCalls("1 taken, 0 declined, 0 discarded, 0 direct")
 	})
 }
 

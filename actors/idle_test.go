@@ -15,6 +15,7 @@ import (
 	"writ/actors/sink"
 	"writ/connectors"
 	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/internal/base/util/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -267,11 +268,11 @@ func TestIdleLaneIsNotSentFromMemory(t *testing.T) {
 func TestIdleLanesOfAnEarlierFormat(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		t.Helper()
-		w := newWalletWorld(t, worldConfig{format: format.IdleLanes - 1})
+		w := newWalletWorld(t, worldConfig{format: former.IdleLanes - 1})
 		w.must(wallet(0), "first", &num{Value: 1})
-		pause(idleTime)
+		pause(time.Second)
 		w.wantLeftovers(1, 1)
-		w.format.Store(format.IdleLanes)
+		w.format.Store(format.Max)
 		pause(idleTime)
 		w.wantLeftovers(0, 0)
 		w.must(wallet(0), "second", &num{Value: 9})
@@ -373,19 +374,15 @@ func TestIdleLanesToASink(t *testing.T) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T) {
 				t.Helper()
-				w, b := newBankWorld(t, worldConfig{shards: 3, format: format.SinkLanes - 1})
+				w, b := newBankWorld(t, worldConfig{shards: 3})
 				random := rand.New(rand.NewPCG(seed, 0))
 				network := &hostileNetwork{w: w, random: rand.New(rand.NewPCG(seed, 1)), events: map[string]int64{}}
 				w.transport.set(network.carry)
-				// Only in seed 0 does the older format purge anything. It closes lanes, and drops the ledgers' counts.
-				const calls, raisedAt = 120, 30
+				const calls = 120
 				payments := int64(0)
 				for n := range int64(calls) {
 					from := ref("payer", "1")
-					if n == raisedAt {
-						w.format.Store(format.SinkLanes)
-					}
-					if (n >= raisedAt || seed == 0) && random.IntN(2) == 0 {
+					if random.IntN(2) == 0 {
 						from = ref("buyer", fmt.Sprint(random.IntN(3)))
 					} else {
 						payments++
@@ -409,11 +406,11 @@ func TestIdleLanesToASink(t *testing.T) {
 					totals, _ := store.SinkTotals(t.Context(), func(name string) bool { return name == outlet.Kind })
 					taken, marked = taken+totals[outlet.Kind].Taken, marked+totals[outlet.Kind].Marked
 				}
-				if b.calls != calls || taken != marked || taken != calls && seed > 0 {
+				if b.calls != calls || taken != marked || taken != calls {
 					t.Errorf("%d calls were made, %d are counted and %d marked; want %d", b.calls, taken, marked, calls)
 				}
-				if removed := w.metrics.get("purge_steps REMOVE_ENTITY"); removed < 40 || (w.metrics.get("purge_steps CLOSE_LANE") > 0) != (seed == 0) {
-					t.Errorf("%d entities were removed, and %d lanes closed", removed, w.metrics.get("purge_steps CLOSE_LANE"))
+				if removed := w.metrics.get("purge_steps REMOVE_ENTITY"); removed < 40 {
+					t.Errorf("%d entities were removed", removed)
 				}
 			})
 		})

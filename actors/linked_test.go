@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/typepb"
 
-	"writ/actors"
 	"writ/actors/entity"
 )
 
@@ -28,22 +27,19 @@ func TestRetryInAProgramWithOtherTypes(t *testing.T) {
 	}
 	none, some, all := []proto.Message{}, []proto.Message{&text{}}, []proto.Message{&num{}, &text{}}
 	for name, x := range map[string]struct {
-		format       uint32
 		first, retry []proto.Message
 	}{
-		"all types are new":  {1, none, all},
-		"one type is new":    {1, some, all},
-		"one type is gone":   {2, all, some},
-		"all types are gone": {2, all, none},
+		"all types are new":  {none, all},
+		"one type is new":    {some, all},
+		"one type is gone":   {all, some},
+		"all types are gone": {all, none},
 	} {
 		t.Run(name, func(t *testing.T) {
 			linked := protoregistry.GlobalTypes
 			t.Cleanup(func() { protoregistry.GlobalTypes = linked })
 			box := entity.NewKind[*num]("box")
 			entity.Handle(box, func(_ *entity.Context, s *num, _ *typepb.Type) (*num, error) { return s, nil })
-			w := newWorld(t, worldConfig{kinds: []entity.Definer{box}, change: func(c *actors.Config) {
-				c.Format = func() uint32 { return x.format }
-			}})
+			w := newWorld(t, worldConfig{kinds: []entity.Definer{box}})
 			link(x.first)
 			if _, err := w.submit(call(name, 1)); err != nil {
 				t.Fatal(err)

@@ -134,32 +134,29 @@ func takesAMinute(context.Context) connectors.Result {
 
 func TestLongCallsAreHealthyAndStartOldestFirst(t *testing.T) {
 	t.Parallel()
-	for _, active := range []uint32{format.LargeMessages - 1, format.Max} { // only the latter has polls
-		withSlowSink(t, takesAMinute, func(w *slowSink) {
-			w.format.Store(active)
-			var want []string
-			var last entity.Ref
-			for i := range 8 {
-				want = append(want, fmt.Sprint(i))
-				last = w.call(want[i], 1)
-				<-time.After(time.Second)
-			}
-			<-time.After(42 * time.Second)
-			w.wantProgress(ref("teller", "0"), true, "attempt 1 is running, with a timeout of 10m0s (for 50s so far)")
-			w.wantProgress(last, true, `queued, because the sink has reached its "concurrency" (for 43s so far)`)
-			for range 7 * 60 {
-				<-time.After(time.Second)
-				w.wantProgress(last, true, "")
-			}
-			<-time.After(15 * time.Second)
-			w.wantProgress(last, false, "")
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			if !slices.Equal(w.started, want) || w.lane(last, outlet).GetConfirmed() != 1 {
-				w.t.Errorf("the calls started in the order %v, and the last lane is {%v}", w.started, w.lane(last, outlet))
-			}
-		})
-	}
+	withSlowSink(t, takesAMinute, func(w *slowSink) {
+		var want []string
+		var last entity.Ref
+		for i := range 8 {
+			want = append(want, fmt.Sprint(i))
+			last = w.call(want[i], 1)
+			<-time.After(time.Second)
+		}
+		<-time.After(42 * time.Second)
+		w.wantProgress(ref("teller", "0"), true, "attempt 1 is running, with a timeout of 10m0s (for 50s so far)")
+		w.wantProgress(last, true, `queued, because the sink has reached its "concurrency" (for 43s so far)`)
+		for range 7 * 60 {
+			<-time.After(time.Second)
+			w.wantProgress(last, true, "")
+		}
+		<-time.After(15 * time.Second)
+		w.wantProgress(last, false, "")
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if !slices.Equal(w.started, want) || w.lane(last, outlet).GetConfirmed() != 1 {
+			w.t.Errorf("the calls started in the order %v, and the last lane is {%v}", w.started, w.lane(last, outlet))
+		}
+	})
 	withSlowSink(t, takesAMinute, func(w *slowSink) {
 		from := w.call("many", 3)
 		<-time.After(9 * time.Second)

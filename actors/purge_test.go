@@ -13,7 +13,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/internal/base/format"
+	"writ/actors/sink"
 	"writ/internal/base/timerrole"
 	"writ/internal/base/util/protoref"
 	"writ/persistence"
@@ -96,7 +96,7 @@ func (n *hostileNetwork) carry(req *nodev1.DeliverRequest, deliver deliverFunc) 
 	n.sent = append(n.sent, req)
 	luck := n.random.IntN(8)
 	for _, row := range req.GetRows() {
-		if req.GetPurge() != nil || row.GetSource().GetKind() == outlet.Kind {
+		if req.GetPurge() != nil || row.GetSource().GetKind() == outlet.Kind || sink.IsPoll(row) {
 			break
 		}
 		id, value := fmt.Sprint(row.GetSource().GetKind(), row.GetSource().GetId(), "/", row.GetSequence()), numberOf(n.w.t, row.GetEvent().GetData())
@@ -141,11 +141,7 @@ func TestPurgeUnderLateCopies(t *testing.T) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T) {
 				t.Helper()
-				active := format.Purge // every lane is closed
-				if seed >= 6 {
-					active = []uint32{format.IdleLanes, format.Max, format.Max}[seed-6] // with the removal of idle lanes, and by it alone
-				}
-				w := newWorld(t, worldConfig{shards: 3, format: active, kinds: purgeKinds(entity.PurgeDeleted()), generation: purgeWindow / 24, change: func(c *actors.Config) {
+				w := newWorld(t, worldConfig{shards: 3, kinds: purgeKinds(entity.PurgeDeleted()), generation: purgeWindow / 24, change: func(c *actors.Config) {
 					c.Window = func(string) time.Duration { return purgeWindow }
 				}})
 				random := rand.New(rand.NewPCG(seed, 0))
@@ -160,6 +156,9 @@ func TestPurgeUnderLateCopies(t *testing.T) {
 					}
 					w.insist(to, fmt.Sprint(step), n)
 					sum += n
+					if seed < 6 && to != ledger {
+						w.queueLane(to, ledger)
+					}
 					pause(time.Duration(random.Int64N(int64(2 * purgeWindow))))
 					if shard := random.IntN(15); shard < 3 {
 						w.leaderships[shard].end(nil)
@@ -279,12 +278,16 @@ type slowPlan struct {
 	found func()
 }
 
-func (s slowPlan) DueEntities(logTime int64, limit int) ([]entity.Ref, error) {
-	refs, err := s.Store.DueEntities(logTime, limit)
-	if len(refs) > 0 {
+func (s slowPlan) QueuedLanes(source, destination entity.Ref, limit int, yield func(source, destination entity.Ref)) error {
+	found := false
+	err := s.Store.QueuedLanes(source, destination, limit, func(source, destination entity.Ref) {
+		found = true
+		yield(source, destination)
+	})
+	if found {
 		s.found()
 	}
-	return refs, err
+	return err
 }
 
 // The fence also covers an event that is delivered after its lane's pass has begun.
@@ -292,7 +295,7 @@ func TestPurgeFencesADeliveryDuringThePass(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 		var up atomic.Bool
 		var delivered atomic.Pointer[nodev1.DeliverRequest]
-		w := newWorld(t, worldConfig{kinds: purgeKinds(entity.PurgeDeleted()), format: format.Purge, wrap: func(s actors.Store) actors.Store {
+		w := newWorld(t, worldConfig{kinds: purgeKinds(entity.PurgeDeleted()), wrap: func(s actors.Store) actors.Store {
 			return slowPlan{s, func() {
 				up.Store(true)
 				pause(time.Second)
@@ -306,6 +309,7 @@ func TestPurgeFencesADeliveryDuringThePass(t *testing.T) {
 			return deliver()
 		})
 		w.must(ref("order", "1"), "k", &num{Value: 1})
+		w.queueLane(ref("order", "1"), ref("ledger", "all"))
 		pause(10 * purgeWindow)
 		if entities, lanes, marks := w.leftovers(); entities != 1 || lanes+marks != 0 {
 			t.Fatalf("%d entities, %d lanes and %d marks are left; want the ledger alone", entities, lanes, marks)
@@ -328,7 +332,7 @@ func TestPurgedLaneBeginsAgainWithSeveralRows(t *testing.T) {
 			}
 			return s, nil
 		})
-		w := newWorld(t, worldConfig{kinds: append(purgeKinds(entity.PurgeDeleted()), shops), format: format.SinkLanes - 1})
+		w := newWorld(t, worldConfig{kinds: append(purgeKinds(entity.PurgeDeleted()), shops)})
 		w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 			if req.GetPurge().GetStep() == recordv1.Purge_REMOVE_MARK {
 				return nil, errors.New("down")
@@ -336,6 +340,8 @@ func TestPurgedLaneBeginsAgainWithSeveralRows(t *testing.T) {
 			return deliver()
 		})
 		w.must(shop, "first", &num{Value: 1})
+		pause(time.Second)
+		w.queueLane(shop, order)
 		pause(5 * purgeWindow)
 		w.leaderships[0].end(nil)
 		w.lead(0)
@@ -343,7 +349,6 @@ func TestPurgedLaneBeginsAgainWithSeveralRows(t *testing.T) {
 			t.Fatal("a closed lane has taken rows")
 		}
 		w.transport.set(nil)
-		w.format.Store(format.SinkLanes) // it closes no lanes, but finishes those that are closed
 		w.insist(shop, "second", 2)
 		pause(10 * purgeWindow)
 		if got, _ := w.read(ref("ledger", "all")); got != 3 {
@@ -393,4 +398,12 @@ func TestTimerPreventsExpiryWhileAClaimIsRemoved(t *testing.T) {
 			t.Errorf("the record is %v", rec)
 		}
 	})
+}
+
+// queueLane queues a lane for closing, as the data of formats 4 and 5 can hold it.
+func (w *world) queueLane(source, destination entity.Ref) {
+	step := &recordv1.Purge{Step: recordv1.Purge_QUEUE_LANE, Entity: protoref.Of(source), Other: protoref.Of(destination)}
+	done := make(chan error, 1)
+	w.leaderships[w.shard(source)].Propose(&recordv1.Record{Body: &recordv1.Record_Purge{Purge: step}}, func(err error) { done <- err })
+	noError(w.t, <-done)
 }

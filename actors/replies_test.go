@@ -14,7 +14,6 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/internal/base/format"
 	"writ/internal/base/util/protoref"
 	"writ/internal/base/util/wait"
 	nodev1 "writ/proto/writ/node/v1"
@@ -363,20 +362,11 @@ func TestRepliesAreBounded(t *testing.T) {
 
 func TestRepliesThatCannotBeDeferred(t *testing.T) {
 	t.Parallel()
-	var active atomic.Uint32
-	active.Store(format.Replies)
-	w := newWorld(t, worldConfig{kinds: deskKinds(), change: func(c *actors.Config) { c.Format = active.Load }})
+	w := newWorld(t, worldConfig{kinds: deskKinds()})
 	for _, command := range []proto.Message{&flag{}, &text{Value: "twice"}, &text{Value: "wait 0s"}, &text{Value: "wait 25h"}, &text{Value: "delete-and-wait"}} {
 		if _, err := w.submit(submitted{ref: desk, key: "k", command: command}); entity.ReasonOf(err) != entity.HandlerPanic {
 			t.Errorf("%v: %v", command, err)
 		}
-	}
-	active.Store(format.Replies - 1)
-	_, err := w.submit(asking("k", "wait"))
-	wantReason(t, err, entity.NotExecuted)
-	wantReply(t, <-w.later(asking("k", "fallback")), 1, false)
-	if _, rec := w.stored(desk); rec.GetVersion() != 1 || rec.GetReplies() != 0 {
-		t.Errorf("the record is %v", rec)
 	}
 }
 

@@ -11,7 +11,6 @@ import (
 	"writ/actors/entity"
 	"writ/actors/sink"
 	"writ/internal/base/entityext"
-	"writ/internal/base/format"
 	"writ/internal/base/timerrole"
 	"writ/internal/base/util/protoref"
 	"writ/internal/kinds/saga"
@@ -457,14 +456,6 @@ func TestOpenSagasAreLimited(t *testing.T) {
 		w.control("cancel#7", "")
 		w.start("a", "")
 		w.want("a", "done", "+a")
-	})
-}
-
-func TestSagasAndRequestsNeedTheirFormat(t *testing.T) {
-	withSagas(t, func(w *sagaWorld) {
-		w.format.Store(format.Sagas - 1)
-		w.control("+a", string(entity.NotExecuted))
-		w.want("a", string(entity.NotExecuted), "")
 	})
 }
 

@@ -10,7 +10,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -69,9 +68,6 @@ func TestQueryWaitsWhileItsSagaIsHeld(t *testing.T) {
 		w.want("^a b", stillOpen, "")
 		noError(w.t, w.operate(nodev1.ChangeSagaRequest_CONTINUE, ""))
 		w.want("^a b", "done", "^a +b")
-
-		w.format.Store(format.SagaQueries - 1)
-		w.want("^a", string(entity.NotExecuted), "^a +b")
 	})
 }
 

@@ -10,7 +10,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
-	"writ/internal/base/format"
 	"writ/internal/kinds/saga"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -81,15 +80,5 @@ func TestLargeSignalsLeaveRoomForSteps(t *testing.T) {
 		w.control(signal, string(entity.NotYet))
 		w.pass(40 * time.Second)
 		w.want("sleep wait", "done", "")
-	})
-}
-
-func TestLargeMessagesWaitForTheirFormat(t *testing.T) {
-	inSagaWorld(t, true, func(w *sagaWorld) {
-		w.format.Store(format.LargeMessages - 1)
-		w.want("a^", string(entity.TooLarge), "")
-		w.format.Store(format.LargeMessages)
-		w.start("a^", "")
-		w.want("a^", "done", "+a")
 	})
 }

@@ -1,14 +1,14 @@
 package actors_test
 
 import (
-	"errors"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"writ/actors/entity"
-	"writ/internal/base/format"
 	"writ/internal/base/util/protoref"
 	"writ/internal/kinds/saga"
 	nodev1 "writ/proto/writ/node/v1"
@@ -245,6 +245,28 @@ func TestParentOfAChildThatHasShippedGoesForward(t *testing.T) {
 	}
 }
 
+// dropChildReports changes the sagas in a record to what format 8 has stored.
+func dropChildReports(r *recordv1.Record) (err error) {
+	for _, m := range r.GetCommit().GetMutations() {
+		timer := &recordv1.Timer{}
+		if m.GetValue().GetType() != string(proto.MessageName(timer)) {
+			continue
+		}
+		if err := proto.Unmarshal(m.GetValue().GetData(), timer); err != nil {
+			return err
+		}
+		for _, step := range timer.GetSaga().GetSteps() {
+			for _, request := range step.GetRequests() {
+				request.ChildReports = false
+			}
+		}
+		if m.Value.Data, err = proto.Marshal(timer); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // These children have answered as in format 8, which says nothing of irreversible requests.
 func TestParentAsksTheChildrenThatHaveNotReported(t *testing.T) {
 	t.Parallel()
@@ -256,7 +278,6 @@ func TestParentAsksTheChildrenThatHaveNotReported(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withSagas(t, func(w *sagaWorld) {
-				w.format.Store(format.ChildReports - 1)
 				w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 					for _, event := range req.GetRows() {
 						if event.GetAnswers() != nil {
@@ -265,9 +286,14 @@ func TestParentAsksTheChildrenThatHaveNotReported(t *testing.T) {
 					}
 					return deliver()
 				})
+				for _, l := range w.leaderships {
+					l.fail(func(r *recordv1.Record) (error, bool) { return dropChildReports(r), true })
+				}
 				w.start(c.script, "")
 				w.transport.set(nil)
-				w.format.Store(format.ChildReports)
+				for i := range w.leaderships {
+					w.lead(i) // it reads the sagas as they are stored
+				}
 				w.control("cancel", "")
 				w.pass(flowDeadline)
 				w.want(c.script, c.outcome, c.effects)
@@ -489,29 +515,5 @@ func TestSagaCanPollForLong(t *testing.T) {
 		if n := len(w.sagas()[0].GetSaga().GetSteps()); n > saga.MaxSteps {
 			w.t.Errorf("the saga keeps %d steps", n)
 		}
-	})
-}
-
-func TestSagaKeepsToTheFormerRulesUntilItsFormat(t *testing.T) {
-	withKeyWindow(t, func(w *sagaWorld) {
-		w.format.Store(format.SagaTrees - 1)
-		w.want(":a", string(entity.NotExecuted), "")
-		w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
-			if r := req.GetRows()[0].GetRequest(); r.GetControl() != nil || r.GetDispensable() || r.GetWithdrawal() != recordv1.Request_WANTED {
-				w.t.Errorf("an older node would misread %v", r)
-				return nil, errors.New("misread")
-			}
-			return deliver()
-		})
-		w.start("$a= @b/wait", "")
-		w.control("cancel", "")
-		w.want("$a= @b/wait", stillOpen, "+$a +b")
-
-		w.transport.set(nil)
-		w.format.Store(format.SagaTrees)
-		w.pass(flowDeadline)
-		w.want("$a= @b/wait", entity.SagaCancelled, "+$a +b -b -$a")
-		w.start("$a=", "")
-		w.want("$a=", entity.CallKeyUsed, "+$a +b -b -$a")
 	})
 }

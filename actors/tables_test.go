@@ -297,12 +297,11 @@ func TestLargeCartCostsWhatItTouches(t *testing.T) {
 
 func TestTablesRefuse(t *testing.T) {
 	t.Parallel()
-	var older atomic.Uint32
 	w := newScripted(t, worldConfig{
 		wrap: func(s actors.Store) actors.Store { return tableStore{s, new(atomic.Int64)} },
 		change: func(c *actors.Config) {
-			c.Limits, c.Format = actors.DefaultLimits(), func() uint32 { return 3 - older.Load() }
-			c.Limits.Entries, c.Limits.DroppedEntries, c.Limits.State = 2, 1, 5
+			c.Limits = actors.DefaultLimits()
+			c.Limits.Entries, c.Limits.State = 2, 5
 		},
 	}, nil)
 	w.do(fillCart(0, 2))
@@ -311,7 +310,6 @@ func TestTablesRefuse(t *testing.T) {
 			fillCart(0, 3),
 			func(c *entity.Context, s *num) { cartLines.Put(c, strings.Repeat("k", 1025), s) },
 			func(c *entity.Context, _ *num) { cartLines.Put(c, "k", &num{Value: -1}) },
-			func(c *entity.Context, _ *num) { c.Delete() },
 		},
 		entity.HandlerPanic: {
 			func(c *entity.Context, _ *num) { cartLines.Put(c, "k", nil) },
@@ -325,14 +323,6 @@ func TestTablesRefuse(t *testing.T) {
 	} {
 		for _, fn := range all {
 			wantReason(t, w.try(fn), reason)
-		}
-	}
-	older.Store(1)
-	for _, err := range []error{w.try(fillCart(5, 1)), (<-w.begin(func(c *entity.Context, _ *num) error {
-		return c.RejectWith(entity.Details{"free": "3"}, entity.OutOfRange, "FEW", "")
-	})).err} {
-		if !strings.Contains(fmt.Sprint(err), "writ cluster upgrade") {
-			t.Errorf("in format 2: %v", err)
 		}
 	}
 	if _, version := w.read(w.ref); version != 1 {

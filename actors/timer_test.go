@@ -56,7 +56,7 @@ func (k *clockwork) kind() *entity.Kind[*num] {
 			}
 		case "every":
 			c.SetTimer(word[1], entity.Timer{
-				After: d, CatchUp: entity.CatchUpOnce, Every: d, Command: command,
+				After: d, Every: d, Command: command,
 				CatchUp: map[string]entity.CatchUp{"once": entity.CatchUpOnce, "skip": entity.CatchUpSkip, "all": entity.CatchUpAll}[word[3]],
 			})
 		case "event":

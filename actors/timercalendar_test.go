@@ -7,13 +7,12 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/internal/base/format"
 	"writ/internal/base/util/wait"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
 // calendarWorld has a kind whose command sets the timer with the command's name.
-func calendarWorld(t *testing.T, active *atomic.Uint32, timers map[string]entity.Timer) *world {
+func calendarWorld(t *testing.T, timers map[string]entity.Timer) *world {
 	t.Helper()
 	k := entity.NewKind[*text]("calendar")
 	entity.Handle(k, func(c *entity.Context, s *text, cmd *text) (*text, error) {
@@ -22,28 +21,13 @@ func calendarWorld(t *testing.T, active *atomic.Uint32, timers map[string]entity
 		c.SetTimer(cmd.GetValue(), timer)
 		return s, nil
 	})
-	return newWorld(t, worldConfig{shards: 1, kinds: []entity.Definer{k}, change: func(c *actors.Config) { c.Format = active.Load }})
-}
-
-func TestExtendedCronWaitsForItsFormat(t *testing.T) {
-	t.Parallel()
-	var active atomic.Uint32
-	active.Store(format.Calendars)
-	w := calendarWorld(t, &active, map[string]entity.Timer{"basic": {CatchUp: entity.CatchUpOnce, Cron: "0 0 1 1 SUN"}, "extended": {Cron: "0 0 L 1 *"}})
-	a := ref("calendar", "a")
-	w.must(a, "1", &text{Value: "basic"})
-	_, err := w.submit(submitted{ref: a, key: "2", command: &text{Value: "extended"}})
-	wantReason(t, err, entity.NotExecuted)
-	active.Store(format.CronForms)
-	w.must(a, "2", &text{Value: "extended"})
+	return newWorld(t, worldConfig{shards: 1, kinds: []entity.Definer{k}})
 }
 
 func TestAnchorOwesNoPastOccurrences(t *testing.T) {
 	t.Parallel()
-	var active atomic.Uint32
-	active.Store(format.Calendars)
 	anchor := time.Date(1965, time.January, 31, 8, 0, 0, 0, time.UTC)
-	w := calendarWorld(t, &active, map[string]entity.Timer{
+	w := calendarWorld(t, map[string]entity.Timer{
 		"now":   {Months: 1, Anchor: anchor, CatchUp: entity.CatchUpAll},
 		"later": {CatchUp: entity.CatchUpOnce, Months: 1, Anchor: anchor, At: time.Date(2200, time.February, 1, 0, 0, 0, 0, time.UTC)},
 	})

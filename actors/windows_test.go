@@ -13,6 +13,7 @@ import (
 	"writ/actors"
 	"writ/actors/entity"
 	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
@@ -45,13 +46,13 @@ func TestWindowsOfKindsAreIndependent(t *testing.T) {
 func TestKeysFromAnEarlierFormatStillExpireRetries(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		t.Helper()
-		w := newWorld(t, worldConfig{kinds: purgeKinds(), format: format.KeyHorizons - 1})
+		w := newWorld(t, worldConfig{kinds: purgeKinds(), format: former.KeyHorizons - 1})
 		order, issued := ref("order", "1"), time.Now()
 		wantReason(t, w.addIssued(order, "k", issued), "")
 		if horizons := w.stores[0].Meta().GetKeyHorizons(); horizons != nil {
-			t.Errorf("an older node would not store %v", horizons)
+			t.Errorf("the older format has stored %v", horizons)
 		}
-		w.format.Store(format.KeyHorizons)
+		w.format.Store(format.Max)
 		w.must(ref("ledger", "x"), "k", &num{})
 		pause(time.Minute)
 		wantReason(t, w.addIssued(order, "k", issued), entity.Expired)
@@ -137,13 +138,11 @@ func TestChangedExpireIdle(t *testing.T) {
 		format, later         uint32 // until and after the deploy, which happens 10 s after the last use
 		before, after, expiry time.Duration
 	}{
-		"raised":                     {format.Max, format.Max, 15 * time.Second, 2 * time.Minute, 2 * time.Minute},
-		"lowered":                    {format.Max, format.Max, time.Hour, time.Minute, time.Minute},
-		"added":                      {format.Max, format.Max, never, time.Minute, 70 * time.Second},
-		"removed":                    {format.Max, format.Max, 15 * time.Second, never, never},
-		"raised, with the format":    {format.LastUse - 1, format.Max, 15 * time.Second, time.Minute, 70 * time.Second},
-		"added, before the format":   {format.LastUse - 1, format.LastUse - 1, never, time.Minute, never},
-		"lowered, before the format": {format.LastUse - 1, format.LastUse - 1, time.Hour, time.Minute, never},
+		"raised":                  {format.Max, format.Max, 15 * time.Second, 2 * time.Minute, 2 * time.Minute},
+		"lowered":                 {format.Max, format.Max, time.Hour, time.Minute, time.Minute},
+		"added":                   {format.Max, format.Max, never, time.Minute, 70 * time.Second},
+		"removed":                 {format.Max, format.Max, 15 * time.Second, never, never},
+		"raised, with the format": {former.LastUse - 1, format.Max, 15 * time.Second, time.Minute, 70 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T) {
@@ -216,7 +215,7 @@ func TestExpiryOnAnIdleShardThatRestarts(t *testing.T) {
 func TestLaneThatCannotBePurgedIsListed(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		t.Helper()
-		w := newWorld(t, worldConfig{kinds: purgeKinds(entity.PurgeDeleted()), format: format.Purge})
+		w := newWorld(t, worldConfig{kinds: purgeKinds(entity.PurgeDeleted())})
 		w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 			if req.GetPurge().GetStep() == recordv1.Purge_REMOVE_MARK {
 				return nil, errors.New("the mark is behind")
@@ -230,6 +229,8 @@ func TestLaneThatCannotBePurgedIsListed(t *testing.T) {
 			return reasons
 		}
 		w.must(ref("order", "1"), "k", &num{Value: 1})
+		pause(time.Second)
+		w.queueLane(ref("order", "1"), ref("ledger", "all"))
 		pause(10 * purgeWindow)
 		if reasons := listed(); !strings.Contains(reasons, "the mark is behind") {
 			t.Errorf("listed: %q", reasons)

@@ -11,9 +11,9 @@ import (
 // Certificates are the TLS settings that connectors share. Each names a secret in PEM form.
 type Certificates struct {
 	// CA replaces the system's root certificates.
-	CA         Secret `json:"ca" format:"4"`
-	ClientCert Secret `json:"client_cert" format:"4"`
-	ClientKey  Secret `json:"client_key" format:"4"`
+	CA         Secret `json:"ca"`
+	ClientCert Secret `json:"client_cert"`
+	ClientKey  Secret `json:"client_key"`
 }
 
 // ValidateTLS checks that the settings are consistent. If certificates are set without TLS, the error ends

@@ -79,9 +79,6 @@ type Promise struct {
 	// lane parks. RepeatAfter is the shortest time before each of these repetitions.
 	MaxRepeats  int
 	RepeatAfter time.Duration
-	// Format is the lowest cluster format that the connector's settings require, because nodes of older
-	// versions would not understand them. It is 0 if any format will do.
-	Format uint32
 	// SendsKey is set if the connector sends Event.IdempotencyKey, for events that have one, and the receiver
 	// deduplicates by that key.
 	SendsKey bool

@@ -60,19 +60,6 @@ type SettingError struct{ err error }
 func (e *SettingError) Error() string { return e.err.Error() }
 func (e *SettingError) Unwrap() error { return e.err }
 
-// FormatOf returns the cluster format that a connector's settings require, for [Promise.Format]. That is the
-// highest N among the `format:"N"` tags of the fields that are set. The argument must be a pointer to a
-// struct, as for [Decode].
-func FormatOf(settings any) (format uint32) {
-	value := reflect.ValueOf(settings).Elem()
-	for _, field := range reflect.VisibleFields(value.Type()) {
-		if n, err := strconv.ParseUint(field.Tag.Get("format"), 10, 32); err == nil && !value.FieldByIndex(field.Index).IsZero() {
-			format = max(format, uint32(n))
-		}
-	}
-	return format
-}
-
 func decodeValue(raw []byte, value reflect.Value) error {
 	if string(raw) == "null" {
 		return errors.New("give it a value, or leave it out")

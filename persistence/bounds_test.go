@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -42,7 +42,7 @@ func TestSmallWritesBetweenLargeValues(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
-	for f, limit := range map[uint32]int64{format.Tables: 16 << 20, format.Blocks: 16 << 20, newest: 1 << 20} {
+	for f, limit := range map[uint32]int64{former.Tables: 16 << 20, former.Blocks: 16 << 20, newest: 1 << 20} {
 		t.Run(fmt.Sprint("format", f), func(t *testing.T) {
 			cfg, flushing := config(t), make(chan struct{}, 1)
 			cfg.Flushing = func() func() {
@@ -83,7 +83,7 @@ func TestInterruptedFlushIsUndone(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
-	for _, f := range []uint32{format.Tables, format.Blocks} {
+	for _, f := range []uint32{former.Tables, former.Blocks} {
 		t.Run(fmt.Sprint("format", f), func(t *testing.T) {
 			cfg := config(t)
 			cfg.OnFailure = nil
@@ -137,7 +137,7 @@ func TestReplayIsToldOfItsBacklog(t *testing.T) {
 // A step of a listing is limited in bytes, and Apply does not wait for it.
 func TestListingOfLargeStates(t *testing.T) {
 	t.Parallel()
-	for _, f := range []uint32{format.Blocks, newest} {
+	for _, f := range []uint32{former.Blocks, newest} {
 		const entities, size = 40, 100_000
 		d := newDocs(t, config(t), f)
 		for range entities {

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"testing"
 
-	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
@@ -28,7 +28,7 @@ func TestSkippingRunsAgreesWithAFullScan(t *testing.T) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			cfg := config(t)
 			cfg.ExtentBytes = 4 << 10
-			h := &changeHistory{docs: newDocs(t, cfg, format.Runs), t: t}
+			h := &changeHistory{docs: newDocs(t, cfg, former.Runs), t: t}
 			h.random = rand.New(rand.NewPCG(seed, 0))
 			for round := range 40 {
 				if round == 8 {

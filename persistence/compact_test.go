@@ -11,7 +11,7 @@ import (
 	"slices"
 	"testing"
 
-	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/internal/base/timerrole"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
@@ -48,7 +48,7 @@ func (s *shard) churn(random *rand.Rand) {
 // steps. It also converts the file of an older format.
 func TestCompactionBesideFlushes(t *testing.T) {
 	t.Parallel()
-	for seed, before := range []uint32{format.Catalog, format.Blocks, format.Catalog, format.Blocks} {
+	for seed, before := range []uint32{former.Catalog, former.Blocks, former.Catalog, former.Blocks} {
 		t.Run(fmt.Sprintf("format %d, seed %d", before, seed), func(t *testing.T) {
 			t.Parallel()
 			cfg := merging(t)
@@ -68,11 +68,11 @@ func TestCompactionBesideFlushes(t *testing.T) {
 			for range 30 {
 				_ = step()
 			}
-			if before < format.Blocks {
+			if before < former.Blocks {
 				if err := s.Compact(t.Context(), noPause); !errors.Is(err, persistence.ErrOldFormat) || s.Packed() || s.Outdated() {
 					t.Fatalf("an older version must be able to read the file: %v", err)
 				}
-				s.format, other.format = format.Blocks, format.Blocks
+				s.format, other.format = former.Blocks, former.Blocks
 				_ = step()
 				if !s.Outdated() {
 					t.Error("the file need not be packed")

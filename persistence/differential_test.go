@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
@@ -55,10 +55,10 @@ func TestStoreAgreesWithAMap(t *testing.T) {
 			cfg := config(t)
 			cfg.FlushBytes = func() int64 { return 1 << 20 }
 			cfg.ExtentBytes = 4 << 10 << (seed % 4 * 3)
-			d := &differential{newDocs(t, cfg, format.Tables), t, map[string]*document{}, map[uint64][]byte{}}
+			d := &differential{newDocs(t, cfg, former.Tables), t, map[string]*document{}, map[uint64][]byte{}}
 			d.random = rand.New(rand.NewPCG(seed, 0))
 			for step := range steps {
-				d.format = min(format.Tables+uint32(step/(steps/12)), newest)
+				d.format = min(former.Tables+uint32(step/(steps/12)), newest)
 				if step == 2*steps/3 && d.Outdated() {
 					d.compact()
 				}
@@ -143,7 +143,7 @@ func (d *differential) disturb() {
 		noError(d.t, d.Replace(path))
 		d.replay()
 	case 2:
-		if d.Format() >= format.Blocks {
+		if d.Format() >= former.Blocks {
 			d.compact()
 		}
 	default:

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/internal/base/timerrole"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
@@ -118,7 +118,7 @@ func timersIn(t *testing.T, stores ...*persistence.Store) map[string]int64 {
 // Timelines and claims agree with a map, from each layout through an upgrade, deletions, outdated removals and a split.
 func TestFinishedWorkAgreesWithAMap(t *testing.T) {
 	t.Parallel()
-	for _, first := range []uint32{format.Catalog, lastPacked, format.FinishedApart - 1} {
+	for _, first := range []uint32{former.Catalog, lastPacked, former.FinishedApart - 1} {
 		d := newDocs(t, config(t), first)
 		d.must(d.command(ref("first"), ""))
 		flush(t, d.Store)

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/internal/base/util/protoref"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/shardfile"
@@ -18,7 +18,7 @@ import (
 // LaneFloor returns 0 if the emitter's new lanes begin at 1.
 func (s *Store) LaneFloor(source entity.Ref) (floor uint64, err error) {
 	err = s.readPurge(func(v *shardfile.View) error {
-		if s.machine.Header.Format >= format.IdleLanes {
+		if s.machine.Header.Format >= former.IdleLanes {
 			floor = v.LaneFloor(codec.StateKey(source))
 		}
 		return nil

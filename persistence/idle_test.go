@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
@@ -214,7 +214,7 @@ func TestRecordsOfPurgesAreChecked(t *testing.T) {
 			t.Errorf("the time %d fails the check %q, want %q", through, got, want)
 		}
 	}
-	for f, want := range map[uint32]string{format.Purge - 1: "record", format.Purge: ""} {
+	for f, want := range map[uint32]string{former.Purge - 1: "record", former.Purge: ""} {
 		d := newDocs(t, config(t), f)
 		r, c := d.commit(ref("a"))
 		c.ExpireAt = 1
@@ -228,7 +228,7 @@ func TestRecordsOfPurgesAreChecked(t *testing.T) {
 func TestSkipsOfRemovedLanesAreCounted(t *testing.T) {
 	t.Parallel()
 	s, to := newIdleShard(t), ref("to")
-	for _, s.format = range []uint32{format.IdleLanes, newest} {
+	for _, s.format = range []uint32{former.IdleLanes, newest} {
 		from := ref(fmt.Sprint(s.format))
 		s.must(s.command(from, "", to), s.update(from, to, &recordv1.LaneUpdate_Skip{Skip: 1}), s.confirm(from, to, 1))
 		s.sweep()

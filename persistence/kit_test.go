@@ -15,6 +15,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
@@ -143,7 +144,7 @@ func payload(text string) *recordv1.Payload {
 const newest = format.Note - 1
 
 // lastPacked is the newest format whose files are changed in place.
-const lastPacked = format.Runs - 1
+const lastPacked = former.Runs - 1
 
 // inBothLayouts runs a test with the format of a packed file, and with that of one that holds runs.
 func inBothLayouts(t *testing.T, test func(t *testing.T, format uint32)) {
@@ -162,7 +163,7 @@ func formatOf(seed uint64) uint32 {
 	if seed%2 == 0 {
 		return newest
 	}
-	return newest - 1 - uint32(seed/2%uint64(newest-format.Blocks))
+	return newest - 1 - uint32(seed/2%uint64(newest-former.Blocks))
 }
 
 func encode(tb testing.TB, logTime int64, records ...*recordv1.Record) []byte {

@@ -1,6 +1,6 @@
 package persistence
 
-import "writ/internal/base/format"
+import "writ/internal/base/format/former"
 
 // Before format 5, a flush must fit into one transaction. The cluster can still be rolled back to version 0.3.0,
 // which cannot recover from a crash in the middle of a flush that spans several.
@@ -8,12 +8,12 @@ import "writ/internal/base/format"
 // fillsOneTransaction reports whether the changes in memory have reached that limit, as estimated from the
 // previous flush. The caller holds mu.
 func (f *flusher) fillsOneTransaction() bool {
-	return f.machine.Header.Format < format.Chunks && float64(f.active.Bytes())*f.state.flushCost >= float64(f.maxDirty())
+	return f.machine.Header.Format < former.Chunks && float64(f.active.Bytes())*f.state.flushCost >= float64(f.maxDirty())
 }
 
 // dirtyFloor returns the lowest value of maxDirty. The caller holds mu.
 func (f *flusher) dirtyFloor() int64 {
-	if f.machine.Header.Format < format.Chunks {
+	if f.machine.Header.Format < former.Chunks {
 		return minOldDirty
 	}
 	return minDirty

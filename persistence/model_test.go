@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -63,7 +63,7 @@ func (m *model) apply(term uint64, e *recordv1.Entry) (refused []string) {
 
 // useTime is what a lane or a mark stores when it is used.
 func (m *model) useTime() int64 {
-	if m.format < format.IdleLanes {
+	if m.format < former.IdleLanes {
 		return 0
 	}
 	return max(1, m.logTime)
@@ -137,7 +137,7 @@ func (m *model) commit(c *recordv1.Commit) string {
 	for i, row := range c.Rows {
 		lane := [2]entity.Ref{on, refIn(row.Destination)}
 		// A new lane may begin at any position that its emitter has reached.
-		if m.format >= format.IdleLanes && m.lanes[lane] == nil && numbered[lane] == 0 && row.LaneSequence > 0 && row.LaneSequence <= row.Sequence {
+		if m.format >= former.IdleLanes && m.lanes[lane] == nil && numbered[lane] == 0 && row.LaneSequence > 0 && row.LaneSequence <= row.Sequence {
 			numbered[lane] = row.LaneSequence - 1
 		}
 		numbered[lane]++
@@ -254,7 +254,7 @@ func (m *model) lane(u *recordv1.LaneUpdate) string {
 		}
 	case *recordv1.LaneUpdate_Park:
 		lane.Status, lane.Reason = recordv1.Lane_PARKED, c.Park.Reason
-		if m.format >= format.ReasonCodes {
+		if m.format >= former.ReasonCodes {
 			lane.ParkCode = c.Park.Code
 		}
 	case *recordv1.LaneUpdate_Pause:

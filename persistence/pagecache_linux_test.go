@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/internal/base/platform/system"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -186,7 +186,7 @@ func TestLargeStateIsPrefetched(t *testing.T) {
 // because it counts the page faults of the whole process.
 func TestExpiryReadsNoColdPagesInAFlush(t *testing.T) {
 	const keys, replyBytes, maxFaults = 8000, 2000, 200
-	for _, f := range []uint32{format.Blocks, lastPacked, newest} {
+	for _, f := range []uint32{former.Blocks, lastPacked, newest} {
 		var worst atomic.Int64
 		cfg := configOnDisk(t)
 		cfg.Flushing = func() func() {
@@ -210,7 +210,7 @@ func TestExpiryReadsNoColdPagesInAFlush(t *testing.T) {
 		d.logTime = 2 * window
 		d.must(d.expire(uint64(d.logTime / int64(width))))
 		flush(t, d.Store)
-		if f != format.Blocks { // a restart in the middle of the sweep
+		if f != former.Blocks { // a restart in the middle of the sweep
 			noError(t, d.Close())
 			d.cfg.QuickOpen = 0
 			d.reopen()

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"testing"
 
-	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/internal/base/platform/system"
 	"writ/persistence"
 )
@@ -74,7 +74,7 @@ func TestFilesWithAnyPageSizeOpen(t *testing.T) {
 func TestFileOutgrowsASmallMap(t *testing.T) {
 	t.Parallel()
 	inBothLayouts(t, testFileOutgrowsASmallMap)
-	t.Run("plain", func(t *testing.T) { testFileOutgrowsASmallMap(t, format.Catalog) })
+	t.Run("plain", func(t *testing.T) { testFileOutgrowsASmallMap(t, former.Catalog) })
 }
 
 func testFileOutgrowsASmallMap(t *testing.T, f uint32) {

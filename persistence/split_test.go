@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/internal/tools/suite"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
@@ -63,7 +63,7 @@ func richLog(t *testing.T, seed uint64, entries, older int) log {
 		entry := &recordv1.Entry{}
 		noError(t, proto.Unmarshal(l[i].bytes, entry))
 		if i < older {
-			entry.Format = format.Catalog
+			entry.Format = former.Catalog
 		}
 		for _, r := range entry.Records {
 			c := r.GetCommit()
@@ -269,12 +269,12 @@ func TestSealRefused(t *testing.T) {
 		format uint32
 		spoil  func(*recordv1.Seal)
 	}{
-		{"older format", format.Catalog, func(*recordv1.Seal) {}},
-		{"one child", format.Splits, func(s *recordv1.Seal) { s.Children = s.Children[:1] }},
-		{"three children", format.Splits, func(s *recordv1.Seal) { s.Children = append(s.Children, s.Children[0]) }},
-		{"gap", format.Splits, func(s *recordv1.Seal) { s.Children[1].RangeFirst++ }},
-		{"short", format.Splits, func(s *recordv1.Seal) { s.Children[1].RangeLast-- }},
-		{"own number", format.Splits, func(s *recordv1.Seal) { s.Children[0].Shard = 3 }},
+		{"older format", former.Catalog, func(*recordv1.Seal) {}},
+		{"one child", former.Splits, func(s *recordv1.Seal) { s.Children = s.Children[:1] }},
+		{"three children", former.Splits, func(s *recordv1.Seal) { s.Children = append(s.Children, s.Children[0]) }},
+		{"gap", former.Splits, func(s *recordv1.Seal) { s.Children[1].RangeFirst++ }},
+		{"short", former.Splits, func(s *recordv1.Seal) { s.Children[1].RangeLast-- }},
+		{"own number", former.Splits, func(s *recordv1.Seal) { s.Children[0].Shard = 3 }},
 	} {
 		r := sealIn(1, childrenOf(t))
 		c.spoil(r.GetSeal())

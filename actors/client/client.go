@@ -154,8 +154,7 @@ func (c *Client) Submit(ctx context.Context, kind, id, key string, command proto
 // submit sends req, with retries, and returns the command's outcome.
 func (c *Client) submit(ctx context.Context, req *writv1.SubmitRequest) (*Outcome, error) {
 	// Send the tenant in the request as well as in the metadata, because the commands of different tenants
-	// share one stream. The field also protects against an older node that cannot act for another tenant:
-	// that node would silently ignore the metadata, but it refuses a request with an unknown field.
+	// share one stream.
 	req.Tenant, req.Private = c.cfg.tenant(ctx), c.cfg.Private
 	if err := checkUTF8("tenant", req.GetTenant()); err != nil {
 		return nil, err

@@ -18,7 +18,6 @@ import (
 	"writ/actors/source"
 	"writ/connectors"
 	"writ/internal/base/commandjson"
-	"writ/internal/base/format"
 	"writ/internal/base/grpcerr"
 	"writ/internal/kinds/definitions"
 	nodev1 "writ/proto/writ/node/v1"
@@ -85,7 +84,7 @@ func (o *external) publish(registry *entity.Registry) {
 	state.Sinks = map[string]*nodev1.Definition{}
 	recorded := o.functions.enabled() || o.injector.isArmed() || hasSagas(registry)
 	for name, text := range o.sinks {
-		complete := []byte(definitions.Declarations(registry.Sinks()).Complete(&nodev1.MetaState{ActiveFormat: format.Max}, name, text))
+		complete := []byte(definitions.Declarations(registry.Sinks()).Complete(name, text))
 		var all struct {
 			simulated
 			HTTP   struct{ Declined []int }
@@ -142,7 +141,7 @@ func (w *World) Webhook(name, id, body string, headers ...string) error {
 		}
 		w.defineSources(map[string]string{name: `{"webhook": {"secret": "secret:entitytest"}}`})
 	}
-	header, err := source.Sign(sources.Declarations().Complete(state, name, state.GetSources()[name].GetJson()), anySecret, id, []byte(body), headers)
+	header, err := source.Sign(sources.Declarations().Complete(name, state.GetSources()[name].GetJson()), anySecret, id, []byte(body), headers)
 	if err != nil {
 		w.t.Fatalf("source %q: %v", name, err)
 	}

@@ -6,7 +6,6 @@ import (
 
 	"writ/connectors"
 	"writ/internal/base/format"
-	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
@@ -30,23 +29,16 @@ func TestBodiesAreBounded(t *testing.T) {
 // The leader dies during a call, and the next one's binary writes the event differently.
 func TestOpenCallKeepsItsBody(t *testing.T) {
 	t.Parallel()
-	for _, active := range []uint32{format.CallBodies - 1, format.CallBodies} {
-		r := newRig(t, 1, active)
-		r.promise = connectors.Promise{OpenMark: true, KeyWindow: time.Hour}
-		r.define(`{"fake": {}}`)
-		rows := posted("a")
-		first := r.set.begin(nil, rows)
-		if first.Attempt == nil {
-			t.Fatalf("no attempt: %+v", first)
-		}
-		rows[0].Event.Type = "renamed.Posted"
-		switch again := r.set.begin(first.Ledger, rows); {
-		case active < format.CallBodies:
-			if again.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_KIND {
-				t.Errorf("before the upgrade: %+v", again)
-			}
-		case again.Attempt == nil || string(again.Attempt.events[0].Body) != string(first.Attempt.events[0].Body):
-			t.Errorf("the second attempt: %+v", again)
-		}
+	r := newRig(t, 1, format.Max)
+	r.promise = connectors.Promise{OpenMark: true, KeyWindow: time.Hour}
+	r.define(`{"fake": {}}`)
+	rows := posted("a")
+	first := r.set.begin(nil, rows)
+	if first.Attempt == nil {
+		t.Fatalf("no attempt: %+v", first)
+	}
+	rows[0].Event.Type = "renamed.Posted"
+	if again := r.set.begin(first.Ledger, rows); again.Attempt == nil || string(again.Attempt.events[0].Body) != string(first.Attempt.events[0].Body) {
+		t.Errorf("the second attempt: %+v", again)
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"writ/connectors"
-	"writ/internal/base/format"
 	"writ/internal/base/workerproto"
 	"writ/internal/kinds/remote"
 )
@@ -77,7 +76,6 @@ func TestALimitedFunctionUsesItsSinksRateOnce(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.cfg.State().ActiveFormat = format.DirectCalls
 		k := s.view().sinks["a"]
 		k.runner = poolRunner{pool}
 		k.limiter.rate = 1

@@ -34,7 +34,7 @@ func TestManySinksAreCheckedInTurn(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const sinks = 1000
-		r := newRig(t, 1, format.ManyApps)
+		r := newRig(t, 1, format.Max)
 		connector := &slowCheck{rig: r}
 		r.set.cfg.Connectors["fake"] = func([]byte, connectors.Secrets) (connectors.Connector, error) { return connector, nil }
 		all := map[string]string{}

@@ -199,7 +199,7 @@ func TestLimits(t *testing.T) {
 		{``, 1, 25, defaultConcurrency + 100, defaultConcurrency, 70 * time.Second}, // only the first burst is large
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r, api := newRig(t, c.nodes, format.SinkSettings), &limitedAPI{perSecond: c.perSecond}
+			r, api := newRig(t, c.nodes, format.Max), &limitedAPI{perSecond: c.perSecond}
 			r.send, r.promise = api.call, connectors.Promise{OpenMark: true, KeyWindow: time.Hour}
 			r.define(`{` + c.limits + `"fake": {}}`)
 			took := r.drain("default", 1000)
@@ -332,7 +332,7 @@ func TestWhoWaitsAfterRetryAfter(t *testing.T) {
 	t.Parallel()
 	for _, laneOnly := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			r, start := newRig(t, 1, format.SinkSettings), time.Now()
+			r, start := newRig(t, 1, format.Max), time.Now()
 			r.send = func(e *connectors.Event) connectors.Result {
 				if e.SourceID == "busy" && time.Since(start) < 10*time.Minute {
 					return connectors.Result{Outcome: connectors.Trouble, RetryAfter: 10 * time.Minute, LaneOnly: laneOnly, Throttled: !laneOnly}
@@ -364,7 +364,7 @@ func TestMailIsRepeatedAFewTimes(t *testing.T) {
 		t.Fatal(err)
 	}
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, format.Edge)
+		r := newRig(t, 1, format.Max)
 		var sent []time.Time
 		failures := 10 // these sent nothing, and do not count
 		r.promise, r.send = mailer.Promise(), func(*connectors.Event) connectors.Result {
@@ -396,7 +396,7 @@ func TestMailIsRepeatedAFewTimes(t *testing.T) {
 func TestReadyMeansWorking(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, format.SinkSettings)
+		r := newRig(t, 1, format.Max)
 		want := func(check bool, want string) {
 			t.Helper()
 			if got, _ := r.listed(check); got != want {
@@ -434,14 +434,14 @@ func TestReadyMeansWorking(t *testing.T) {
 	})
 }
 
-func TestDefinitionsAcrossTheUpgrade(t *testing.T) {
+func TestOldDefinitionKeepsItsDefaults(t *testing.T) {
 	t.Parallel()
 	receiver := httptest.NewServer(http.NotFoundHandler())
 	defer receiver.Close()
 	definition := func(outer, inner string) string {
 		return `{` + outer + `"http": {` + inner + `"url": "` + receiver.URL + `", "key_window": "1h"}}`
 	}
-	r := newRig(t, 1, format.SinkSettings-1)
+	r := newRig(t, 1, format.Max)
 	want := func(r *rig, kind nodev1.Refusal_Kind, warned bool) {
 		t.Helper()
 		_, warnings := r.listed(true)
@@ -449,18 +449,16 @@ func TestDefinitionsAcrossTheUpgrade(t *testing.T) {
 			t.Errorf("a 404 gives %v, with the warnings %q", got, warnings)
 		}
 	}
-	for _, newer := range []string{definition(`"rate": 1,`, ""), definition(`"concurrency": 1,`, ""), definition("", `"declined": [],`)} {
-		if err := r.try(newer); !strings.Contains(fmt.Sprint(err), "writ cluster upgrade") {
-			t.Errorf("older nodes cannot read %s: %v", newer, err)
-		}
-	}
-	r.define(definition("", ""))
-	_ = r.update(func(s *nodev1.MetaState) error { s.ActiveFormat = format.SinkSettings; return nil })
+	_ = r.update(func(s *nodev1.MetaState) error {
+		s.Sinks = map[string]*nodev1.Definition{"a": {Json: definition("", "")}} // as formats 2 and 3 have stored it
+		return nil
+	})
+	r.define(definition(`"rate": 1000,`, ""))
 	want(r, nodev1.Refusal_REJECTED, true) // declined, as it was documented
 	r.define(definition("", `"declined": [402],`))
 	want(r, nodev1.Refusal_UNDELIVERABLE, false)
 
-	fresh := newRig(t, 1, format.SinkSettings)
+	fresh := newRig(t, 1, format.Max)
 	fresh.define(definition("", ""))
 	want(fresh, nodev1.Refusal_UNDELIVERABLE, false)
 }
@@ -473,7 +471,7 @@ func TestConflictIsUnknownOnlyAfterAnAttemptInDoubt(t *testing.T) {
 			w.WriteHeader(append(statuses, 200)[requests.Add(1)-1])
 		}))
 		defer receiver.Close()
-		r := newRig(t, 1, format.SinkSettings)
+		r := newRig(t, 1, format.Max)
 		r.define(`{"http": {"url": "` + receiver.URL + `", "key_window": "1h"}}`)
 		if step := r.lane(nil, "default", "alice"); int(requests.Load()) != len(statuses) || (step.Refusal != nil) != (len(statuses) == 1) {
 			t.Errorf("%v: %d requests, then %v", statuses, requests.Load(), step.Refusal)

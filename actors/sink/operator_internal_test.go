@@ -7,7 +7,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
-	"writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
@@ -17,24 +16,23 @@ func TestSuppliedRepliesAreLimited(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for active, limit := range map[uint32]int{format.LargeMessages - 1: 64 << 10, format.LargeMessages: entityext.MaxMessage} {
-		set := NewSet(Config{Registry: registry, State: func() *nodev1.MetaState { return &nodev1.MetaState{ActiveFormat: active} }})
-		t.Cleanup(set.Close)
-		ledger := &sinkv1.Ledger{}
-		for i, c := range []struct {
-			size int
-			want entity.Reason
-		}{{limit + 1, entity.Invalid}, {limit, ""}, {limit, ""}, {1, entity.NotExecuted}} {
-			id := fmt.Sprint(i)
-			ledger.Pending = append(ledger.Pending, &sinkv1.Call{EventId: id, SourceId: id, State: sinkv1.Call_UNKNOWN, InDoubt: true})
-			req := &nodev1.SettleCallRequest{EventId: id, Verdict: sinkv1.Call_TAKEN, Reply: bytes.Repeat([]byte("1"), c.size)}
-			next, _, err := set.Decide(ledger, req, false)
-			if entity.ReasonOf(err) != c.want {
-				t.Fatalf("format %d, reply %d of %d bytes: got %v, want %q", active, i, c.size, err, c.want)
-			}
-			if err == nil {
-				ledger = next
-			}
+	const limit = entityext.MaxMessage
+	set := NewSet(Config{Registry: registry, State: func() *nodev1.MetaState { return &nodev1.MetaState{} }})
+	t.Cleanup(set.Close)
+	ledger := &sinkv1.Ledger{}
+	for i, c := range []struct {
+		size int
+		want entity.Reason
+	}{{limit + 1, entity.Invalid}, {limit, ""}, {limit, ""}, {1, entity.NotExecuted}} {
+		id := fmt.Sprint(i)
+		ledger.Pending = append(ledger.Pending, &sinkv1.Call{EventId: id, SourceId: id, State: sinkv1.Call_UNKNOWN, InDoubt: true})
+		req := &nodev1.SettleCallRequest{EventId: id, Verdict: sinkv1.Call_TAKEN, Reply: bytes.Repeat([]byte("1"), c.size)}
+		next, _, err := set.Decide(ledger, req, false)
+		if entity.ReasonOf(err) != c.want {
+			t.Fatalf("reply %d of %d bytes: got %v, want %q", i, c.size, err, c.want)
+		}
+		if err == nil {
+			ledger = next
 		}
 	}
 }

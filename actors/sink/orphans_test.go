@@ -52,7 +52,7 @@ func TestEachStandingOfAnOrphan(t *testing.T) {
 		if err := prototext.Unmarshal([]byte(c.call), call); err != nil {
 			t.Fatal(err)
 		}
-		for _, text := range []string{`c 0 1 10 10 true "a key"`, "c 0 1 10"} { // the second is from version 0.10.0
+		for _, text := range []string{`c 0 1 10 10 true "a key"`, "c 0 1 10"} { // the second lacks the time of the first attempt
 			at := standingOf(workerproto.Orphan{Attempt: 1, Stamp: text}, call, c.ended)
 			covered[at] = true
 			for i, state := range states {

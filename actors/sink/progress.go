@@ -54,7 +54,7 @@ func (k *sink) report(p Progress, text string) *entity.Error {
 	if p.Phase == Deferred {
 		return dueIn(err, maxLaneSleep)
 	}
-	return dueIn(err, firstBackoff).With(postponedDetail, "true") // a relay of version 0.7.0 knows only these details
+	return dueIn(err, firstBackoff).With(postponedDetail, "true")
 }
 
 // reportQueued returns the report on a call that has waited for its turn for the given time.

@@ -56,7 +56,7 @@ func madeBeforeRestore(restores []*nodev1.Restore, call *sinkv1.Call, row *recor
 func (s *Set) Redefined(state *nodev1.MetaState, name, old, next string) {
 	was, is, declared := sha256.Sum256([]byte(old)), sha256.Sum256([]byte(next)), s.Declarations()
 	for _, r := range state.GetRestores() {
-		if bytes.Equal(r.GetSinks()[name], was[:]) && s.sameReceiver(declared.Complete(state, name, old), declared.Complete(state, name, next)) {
+		if bytes.Equal(r.GetSinks()[name], was[:]) && s.sameReceiver(declared.Complete(name, old), declared.Complete(name, next)) {
 			r.Sinks[name] = is[:]
 		}
 	}

@@ -89,7 +89,6 @@ type sink struct {
 	cfg      *Config
 	name     string
 	stored   *nodev1.Definition
-	declared bool              // the binary's declaration was merged into stored
 	lineage  *nodev1.MetaState // supplies the cluster's lineage for event ids; an older state will do
 	broken   error             // why this node has no connector
 	out      connectors.Connector
@@ -136,7 +135,7 @@ func (s *Set) view() *view {
 			continue // a deploy has added a kind with this sink's name; Describe reports the conflict
 		}
 		k, stored := old.sinks[name], state.GetSinks()[name]
-		if k == nil || k.stored.GetRevision() != stored.GetRevision() || k.declared != s.Declarations().Applies(state, name) ||
+		if k == nil || k.stored.GetRevision() != stored.GetRevision() ||
 			kinds != old.kinds && (k.broken != nil || kinds.Sinks[name] != old.kinds.Sinks[name]) ||
 			(k.rate > 0 || k.concurrency > 0) && k.nodes != sharers(state) {
 			k = s.open(name, state, k)
@@ -153,8 +152,7 @@ func (s *Set) view() *view {
 // open opens a sink in place of its previous revision, which may be nil.
 func (s *Set) open(name string, state *nodev1.MetaState, previous *sink) *sink {
 	k := &sink{cfg: &s.cfg, name: name, stored: state.GetSinks()[name], lineage: state, nodes: sharers(state)}
-	k.declared = s.Declarations().Applies(state, name)
-	k.definition, k.out, k.broken = s.connect(s.Declarations().Complete(state, name, k.stored.GetJson()))
+	k.definition, k.out, k.broken = s.connect(s.Declarations().Complete(name, k.stored.GetJson()))
 	if k.broken == nil {
 		k.keepFormerDefaults()
 		k.promise = k.out.Promise()

@@ -70,7 +70,7 @@ func define(tb testing.TB, file string) (*Set, error) {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	state := &nodev1.MetaState{ActiveFormat: format.Edge}
+	state := &nodev1.MetaState{ActiveFormat: format.Max}
 	s := NewSet(Config{
 		Registry: registry, Clock: time.Now, Count: func(string, connectors.Outcome, bool) {},
 		State: func() *nodev1.MetaState { return state }, Secrets: func(string) (string, error) { return "hunter2", nil },

@@ -13,7 +13,6 @@ type stamp struct {
 	epoch, position uint64 // of the event
 	began           int64
 
-	// A stamp of version 0.10.0 ends here, and that version ignores the rest.
 	firstAt int64 // the call's FirstAt, which an operator's order to repeat it resets
 	alone   bool  // set if no earlier attempt may have taken effect
 	key     string

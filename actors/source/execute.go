@@ -88,7 +88,7 @@ func rejected(c *sourcev1.Command, rejection *entity.Rejection) *sourcev1.Proble
 	if details := rejection.Details(); details != nil {
 		why = fmt.Errorf("%w %s", why, strings.TrimPrefix(fmt.Sprintf("%q", details), "map"))
 	}
-	return markRejected(refusal(c, why), rejection, c.GetFormat())
+	return markRejected(refusal(c, why), rejection)
 }
 
 // refusal describes a command that was not executed, as an entry for the source's list of problems.

@@ -12,8 +12,7 @@ import (
 )
 
 // An intake holds the unfinished webhooks of a sender that does not retry, while its leader attempts them. They are no
-// problems, because a running saga is a normal wait. Each has a timer that lists it if nothing finishes it. The timer's
-// command is a Report, which version 0.11.0 handles too, so a rollback hides no webhook.
+// problems, because a running saga is a normal wait. Each has a timer that lists it if nothing finishes it.
 const (
 	// These tables are keyed by the webhook's identity.
 	heldTable       entity.Table[*sourcev1.Problem] = "held"

@@ -105,7 +105,7 @@ func (b *bench) handle(m proto.Message) error {
 // sources are those of a node whose only source, "in", has the bench as its intake.
 func (b *bench) sources() *Sources {
 	s := newSources(b.t, &nodev1.MetaState{ActiveFormat: format.Max, Sources: map[string]*nodev1.Definition{
-		"in": {Json: "{" + someRoutes + "}", CreatedFormat: format.SafeDefaults},
+		"in": {Json: "{" + someRoutes + "}", CreatedFormat: format.Max},
 	}})
 	s.cfg.Forwarder, s.cfg.Logger = b, slog.New(slog.DiscardHandler)
 	return s
@@ -383,10 +383,10 @@ func TestExecutedWebhookIsNoOpenProblem(t *testing.T) {
 
 func TestEventThatASinkWroteTwiceIsExecutedOnce(t *testing.T) {
 	t.Parallel()
-	b, d := newBench(t), define(t, format.SafeDefaults, someRoutes)
+	b, d := newBench(t), define(t, format.Max, someRoutes)
 	for _, sequence := range []string{"1", "1", "2"} {
 		headers := map[string]string{"id": "event " + sequence, "writ-sequence": sequence}
-		c, _ := d.convert(connectors.Record{Key: "a", Type: "plain", Body: []byte(fiveEuros), Headers: headers}, smallLimits, true)
+		c, _ := d.convert(connectors.Record{Key: "a", Type: "plain", Body: []byte(fiveEuros), Headers: headers}, smallLimits)
 		b.batch(0, c)
 	}
 	if len(b.sent) != 2 {

@@ -43,9 +43,9 @@ func newSources(tb testing.TB, state *nodev1.MetaState) *Sources {
 }
 
 // define parses the settings of a source that is created in a format.
-func define(tb testing.TB, active uint32, settings string) *definition {
+func define(tb testing.TB, created uint32, settings string) *definition {
 	tb.Helper()
-	state := &nodev1.MetaState{ActiveFormat: active}
+	state := &nodev1.MetaState{Sources: map[string]*nodev1.Definition{"in": {CreatedFormat: created}}}
 	d, err := newSources(tb, state).parse(state, "in", "{"+settings+"}")
 	if err != nil {
 		tb.Fatal(err)
@@ -119,7 +119,7 @@ func resultOf(d *definition, r connectors.Record) string {
 
 func TestTranslate(t *testing.T) {
 	t.Parallel()
-	current, legacy := define(t, format.SafeDefaults, someRoutes), define(t, format.SafeDefaults-1, someRoutes)
+	current, legacy := define(t, format.Max, someRoutes), define(t, 0, someRoutes)
 	for _, tc := range translations {
 		r := connectors.Record{Key: tc.key, Type: tc.typ, Body: []byte(tc.body)}
 		if got := resultOf(current, r); !strings.Contains(got, tc.want) {
@@ -183,7 +183,7 @@ func TestLocationsAndConditions(t *testing.T) {
 		{upsertOrDelete, "a", fiveEuros, "a 5 EUR"},
 	} {
 		r := connectors.Record{Key: tc.key, Body: []byte(tc.body), Headers: map[string]string{"ce_type": "paid", "id": "e/1"}}
-		if got := resultOf(define(t, format.SafeDefaults, fromKafka+tc.settings), r); !strings.Contains(got, tc.want) {
+		if got := resultOf(define(t, format.Max, fromKafka+tc.settings), r); !strings.Contains(got, tc.want) {
 			t.Errorf("%q: %s", tc, got)
 		}
 	}
@@ -195,7 +195,7 @@ func FuzzRecord(f *testing.F) {
 		f.Add(tc.key, tc.typ, []byte(tc.body))
 	}
 	keyed := strings.Replace(someRoutes, `"*": "ignore"`, `"*": {`+deposit+`, "id": "key:/id", "idempotency_key": "header:h", "when": {"/n": [1, null]}}`, 1)
-	r := &reading{sources: New(Config{Limits: smallLimits}), definition: define(f, format.SafeDefaults, keyed), extended: true}
+	r := &reading{sources: New(Config{Limits: smallLimits}), definition: define(f, format.Max, keyed)}
 	f.Fuzz(func(t *testing.T, key, typ string, body []byte) {
 		b := &sourcev1.Batch{Positions: map[string]string{}}
 		r.add(b, connectors.Record{Name: "r", Key: key, Type: typ, Body: body, Headers: map[string]string{"h": key}})
@@ -208,7 +208,7 @@ func FuzzRecord(f *testing.F) {
 func TestWrongDefinitions(t *testing.T) {
 	t.Parallel()
 	route := func(settings string) string { return `"routes": {"*": {` + deposit + `, ` + settings + `}}` }
-	state := &nodev1.MetaState{ActiveFormat: format.SafeDefaults}
+	state := &nodev1.MetaState{ActiveFormat: format.Max}
 	for _, tc := range [][2]string{
 		{fromKafka + `"routes": {}`, "what each type"},
 		{fromKafka + `"routes": {"*": {"kind": "writ.intake", "command": "Batch"}}`, "registered: account, statement"},
@@ -240,41 +240,9 @@ func TestWrongDefinitions(t *testing.T) {
 	}
 }
 
-// Until the cluster is upgraded, nothing may be stored or sent that an older node would refuse.
-func TestOlderFormat(t *testing.T) {
-	t.Parallel()
-	state := &nodev1.MetaState{ActiveFormat: format.SafeDefaults - 1}
-	s := newSources(t, state)
-	if _, err := s.Describe("in", "{"+someRoutes+"}", state); err != nil {
-		t.Error(err)
-	}
-	for _, settings := range []string{
-		`"version": 2, ` + someRoutes,
-		`"type": "/t", ` + someRoutes,
-		strings.Replace(someRoutes, `"t"}`, `"t", "start": "0:5"}`, 1),
-		strings.Replace(someRoutes, `"/to/0"`, `"key:/id"`, 1),
-		strings.Replace(someRoutes, `"/c"`, `"header:c"`, 1),
-		fromKafka + `"routes": {"*": [{` + deposit + `}]}`,
-		fromKafka + `"routes": {"*": {` + deposit + `, "when": {"/a": 1}}}`,
-		`"webhook": {"secret": "secret:s", "retry_horizon": "1h", "signature": "github"}, "routes": {"*": "ignore"}`,
-	} {
-		if _, err := s.Describe("in", "{"+settings+"}", state); !strings.Contains(fmt.Sprint(err), "writ cluster upgrade") {
-			t.Errorf("%s: %v", settings, err)
-		}
-	}
-	d, record := define(t, state.GetActiveFormat(), someRoutes), connectors.Record{Name: "r", Key: "a", Type: "plain", Body: []byte(fiveEuros)}
-	if c, _ := d.convert(record, smallLimits, false); !proto.Equal(c, &sourcev1.Command{Kind: "account", Id: "a", Command: c.GetCommand(), Record: "r"}) {
-		t.Errorf("the command has newer fields: %v", c)
-	}
-	record.Body = []byte("x")
-	if _, p := d.convert(record, smallLimits, false); !proto.Equal(p, &sourcev1.Problem{Record: "r", Reason: p.GetReason(), Content: "x"}) {
-		t.Errorf("the problem has newer fields: %v", p)
-	}
-}
-
 func TestStoredDefinitionKeepsItsVersion(t *testing.T) {
 	t.Parallel()
-	state := &nodev1.MetaState{ActiveFormat: format.SafeDefaults, Sources: map[string]*nodev1.Definition{"old": {}, "new": {CreatedFormat: format.SafeDefaults}}}
+	state := &nodev1.MetaState{ActiveFormat: format.Max, Sources: map[string]*nodev1.Definition{"old": {}, "new": {CreatedFormat: format.Max}}}
 	for _, tc := range []struct {
 		name, version string
 		warns         bool

@@ -6,16 +6,15 @@ import (
 	"testing"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
 // The records of a topic or table end in an unfinished reply, in the old and the new format.
 func TestUnknownOutcomeIsNotRepeated(t *testing.T) {
 	t.Parallel()
-	for _, active := range []uint32{0, format.UnknownOutcomes} {
+	for _, marked := range []bool{false, true} {
 		for _, reason := range []string{entity.ReplyTimeout, entity.ReplyAbandoned} {
-			t.Run(fmt.Sprint(reason, " in format ", active), func(t *testing.T) {
+			t.Run(fmt.Sprint(reason, ", marked: ", marked), func(t *testing.T) {
 				t.Parallel()
 				b := newBench(t)
 				s := b.sources()
@@ -28,13 +27,12 @@ func TestUnknownOutcomeIsNotRepeated(t *testing.T) {
 					Key: []byte("a"), Type: []byte("plain"), Body: []byte(fiveEuros),
 					Headers: []*sourcev1.Record_Header{{Name: []byte("id"), Value: []byte("k")}},
 				}
-				command, _ := d.convert(recordOf(&sourcev1.Problem{Original: record}), smallLimits, true)
-				command.Format = active
+				command, _ := d.convert(recordOf(&sourcev1.Problem{Original: record}), smallLimits)
 				b.must(&sourcev1.Report{Retention: shortRetention})
 				b.batch(0, command)
 				ended := concluded(command, &entity.Rejection{Reason: reason}).(*sourcev1.Problem)
-				if stored := ended.OutcomeUnknown != nil; stored != (active != 0) {
-					t.Errorf("the event has the field of format 5: %t", stored)
+				if !marked { // as formats before 5 have stored it
+					ended.OutcomeUnknown = nil
 				}
 				b.must(ended)
 				// Problem 2 is a copy with the same key that could not be read at first.
@@ -62,7 +60,7 @@ func TestUnknownOutcomeIsNotRepeated(t *testing.T) {
 func TestRejectionThatQuotesATimeoutIsKnown(t *testing.T) {
 	t.Parallel()
 	rejection := &entity.Rejection{Reason: "NO", Message: entity.ReplyTimeout + ": not really"}
-	if p := rejected(&sourcev1.Command{Format: format.UnknownOutcomes}, rejection); OutcomeUnknown(p) {
+	if p := rejected(&sourcev1.Command{}, rejection); OutcomeUnknown(p) {
 		t.Errorf("%v counts as unknown", p)
 	}
 }

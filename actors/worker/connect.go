@@ -58,7 +58,6 @@ type worker struct {
 	names   socket.Resolver
 	loops   *sync.WaitGroup
 	stuck   chan struct{}
-	stop    context.CancelFunc
 	running atomic.Int64 // the sink functions whose results have not been sent
 
 	mu        sync.Mutex
@@ -73,10 +72,8 @@ type view struct {
 	nodes   []workerproto.Node
 }
 
-// run serves the manifest with the given hash until ctx ends. The cluster may instead hold the manifest that
-// an earlier version wrote for the same code. So while a node says that the first is not current, run also offers
-// formerHashes, each on connections of its own.
-func run(ctx context.Context, cfg Config, app App, registry *entity.Registry, hash string, formerHashes []string) error {
+// run serves the manifest with the given hash until ctx ends.
+func run(ctx context.Context, cfg Config, app App, registry *entity.Registry, hash string) error {
 	var seeds []url.URL
 	for _, text := range cfg.URLs {
 		u, err := url.Parse(strings.TrimSpace(text))
@@ -95,47 +92,23 @@ func run(ctx context.Context, cfg Config, app App, registry *entity.Registry, ha
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	loops, stuck := &sync.WaitGroup{}, make(chan struct{}, 1)
-	limits := newLimits(app.Functions)
-	start := func(hash string) *worker {
-		ctx, stop := context.WithCancel(ctx)
-		life, finish := context.WithCancel(context.WithoutCancel(ctx))
-		w := &worker{
-			cfg: cfg, tokens: tokens, app: app.Name, hash: hash, registry: registry, functions: app.Functions, seeds: seeds, loops: loops, stuck: stuck, stop: stop,
-			limits: limits, life: life, calls: newCalls(cfg.Logger), dialing: map[string]bool{}, listed: map[string]time.Time{}, connected: map[string]view{},
-		}
-		for _, u := range seeds {
-			w.keepConnected(ctx, u, "")
-		}
-		loops.Go(func() { w.search(ctx) })
-		loops.Go(func() {
-			defer finish()
-			w.calls.expire(ctx)
-		})
-		return w
+	life, finish := context.WithCancel(context.WithoutCancel(ctx))
+	w := &worker{
+		cfg: cfg, tokens: tokens, app: app.Name, hash: hash, registry: registry, functions: app.Functions, seeds: seeds, loops: loops, stuck: stuck,
+		limits: newLimits(app.Functions), life: life, calls: newCalls(cfg.Logger), dialing: map[string]bool{}, listed: map[string]time.Time{}, connected: map[string]view{},
 	}
-	main := start(hash)
+	for _, u := range seeds {
+		w.keepConnected(ctx, u, "")
+	}
+	loops.Go(func() { w.search(ctx) })
 	loops.Go(func() {
-		former := map[string]*worker{}
+		defer finish()
+		w.calls.expire(ctx)
+	})
+	loops.Go(func() {
 		for wasReady := false; ctx.Err() == nil; {
 			pause.For(ctx, superviseInterval)
-			ready, outdated := main.ready(), main.outdated()
-			for _, other := range formerHashes {
-				switch w := former[other]; {
-				case other == hash:
-				case w == nil:
-					if outdated {
-						former[other] = start(other)
-					}
-					outdated = false
-				case ready:
-					w.stop()
-					delete(former, other)
-				default:
-					ready, outdated = w.ready(), w.outdated()
-				}
-			}
-			ready = ready && ctx.Err() == nil
-			if ready != wasReady && cfg.OnReady != nil {
+			if ready := w.ready() && ctx.Err() == nil; ready != wasReady && cfg.OnReady != nil {
 				wasReady = ready
 				cfg.OnReady(ready)
 			}
@@ -420,7 +393,7 @@ func (l *link) connect(ctx context.Context, attempt int) (*upgradedConn, error) 
 
 func (l *link) upgrade(c *upgradedConn) error {
 	w := l.worker
-	query := url.Values{"app": {w.app}, "manifest": {w.hash}, "name": {w.cfg.Name}, "functions": {"1"}, "types": {"1"}, "takeovers": {"1"}, "reports": {"1"}}
+	query := url.Values{"app": {w.app}, "manifest": {w.hash}, "name": {w.cfg.Name}, "functions": {"1"}, "takeovers": {"1"}, "reports": {"1"}}
 	query.Set("library_version", libraryVersion)
 	if l.leaving {
 		query.Set("leaving", "1")

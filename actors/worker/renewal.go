@@ -7,7 +7,7 @@ import (
 	"writ/internal/base/workerproto"
 )
 
-// followToken handles what a ping says about renewals. Nodes of version 0.11.0 offer none.
+// followToken handles what a ping says about renewals.
 func (l *link) followToken(ping *workerproto.Frame, first bool) {
 	if first && ping.Renewals && l.worker.tokens.Changes() {
 		l.worker.loops.Go(l.renewTokens)

@@ -70,7 +70,7 @@ func (r *taskRun) succeeded(c *entity.Context, role workerproto.Role, state, rep
 		event.Deadline = instant(emitted.Deadline)
 		event.NewChain = emitted.NewChain
 		if event.Deadline != nil && !r.task.Deadlines {
-			return result, errors.New("a deadline needs a request to a sink, and nodes of version 0.6.0 or later")
+			return result, errors.New("a deadline needs a request to a sink")
 		}
 		if emitted.Keyed {
 			event.Key = &emitted.Key

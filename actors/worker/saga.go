@@ -2,7 +2,6 @@ package worker
 
 import (
 	"errors"
-	"slices"
 
 	"writ/internal/base/entityext"
 	"writ/internal/base/workerproto"
@@ -29,15 +28,6 @@ func decodeRefusal(r *workerproto.Rejection) *recordv1.Refusal {
 		return nil
 	}
 	return &recordv1.Refusal{Code: r.Code, Reason: r.Reason, Message: r.Message, Details: r.Details}
-}
-
-// checkOptions returns an error if the node would ignore an option of a step's request. The step may be nil.
-func (r *taskRun) checkOptions(next *workerproto.Next) error {
-	isNew := func(q workerproto.Request) bool { return q.OwnUndos || q.UndoAnyway || q.GiveUp || q.Query }
-	if next != nil && !r.task.SagaTrees && slices.ContainsFunc(next.Requests, isNew) {
-		return errors.New("OwnUndos, UndoAnyway, GiveUp and a step's queries need nodes of version 0.7.0 or later")
-	}
-	return nil
 }
 
 // addSaga adds to a result what its handler has asked of sagas. The run may be nil.

@@ -78,7 +78,7 @@ func TestNothingRunsAfterRunHasReturned(t *testing.T) {
 		workers.Go(func() {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i)*time.Millisecond)
 			defer cancel()
-			if err := run(ctx, cfg, App{Functions: []SinkFunction{function}}, registry, "", nil); err != nil {
+			if err := run(ctx, cfg, App{Functions: []SinkFunction{function}}, registry, ""); err != nil {
 				t.Error(err)
 			}
 			returned.Store(true)

@@ -103,7 +103,7 @@ func (r *taskRun) step(s *workerproto.Step) (result workerproto.Result) {
 		return refused(c, s.Handler, err)
 	}
 	result, err = r.succeeded(c, s.Handler, state, reply)
-	if err = errors.Join(err, r.checkOptions(result.Next)); err != nil {
+	if err != nil {
 		return failed(err)
 	}
 	return result

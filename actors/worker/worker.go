@@ -98,11 +98,7 @@ func Run(ctx context.Context, cfg Config, app App) error {
 	}
 	host, _ := os.Hostname() // the process id alone is a valid name
 	cfg.Name, cfg.Logger = cmp.Or(cfg.Name, fmt.Sprintf("%s-%d", host, os.Getpid())), cmp.Or(cfg.Logger, slog.Default())
-	former, err := manifest.FormerHashes(app.Name, app.Kinds, app.EmitsTo, app.Messages...)
-	if err != nil {
-		return err
-	}
-	return run(ctx, cfg, app, registry, manifest.Hash(line), former)
+	return run(ctx, cfg, app, registry, manifest.Hash(line))
 }
 
 // writeManifest writes the manifest to the file that "writ deploy" has named. If that is not possible, as in a

@@ -26,7 +26,7 @@ type settings struct {
 	KeyWindow      connectors.Duration `json:"key_window"`
 	ReplayedHeader string              `json:"replayed_header"`
 	Unknown        string              `json:"unknown"`
-	Declined       []int               `json:"declined" format:"4"`
+	Declined       []int               `json:"declined"`
 }
 
 type caller struct {
@@ -82,7 +82,7 @@ func (c *caller) UseLegacyDefaults() []string {
 
 func (c *caller) Promise() connectors.Promise {
 	p := c.Endpoint.Promise()
-	p.OpenMark, p.KeyWindow, p.Format = true, time.Duration(c.KeyWindow), connectors.FormatOf(&c.settings)
+	p.OpenMark, p.KeyWindow = true, time.Duration(c.KeyWindow)
 	p.SendsKey, p.Tuning = true, []string{"timeout", "key_window", "unknown", "declined", "replayed_header", "ca"}
 	p.Duplicates = fmt.Sprintf("the receiver stops duplicates by %s for %v; after that an unknown outcome parks its lane", c.KeyHeader, p.KeyWindow)
 	if c.KeyWindow == 0 {

@@ -19,7 +19,7 @@ type producer struct {
 	Cluster
 	Topic       connectors.Template `json:"topic"`
 	Timeout     connectors.Duration `json:"timeout"`
-	Compression string              `json:"compression" format:"4"`
+	Compression string              `json:"compression"`
 
 	secrets connectors.Secrets
 	codec   kgo.CompressionCodec
@@ -91,7 +91,6 @@ func (p *producer) Promise() connectors.Promise {
 		Target:     fmt.Sprintf("topic %s at %s", p.Topic, p.Brokers[0]),
 		Duplicates: "at least once: readers must drop duplicates by the header id",
 		Secrets:    p.Secrets(),
-		Format:     max(p.Format(), connectors.FormatOf(p)),
 	}
 }
 

@@ -41,10 +41,10 @@ type mailer struct {
 	TLS         string              `json:"tls"`
 	User        string              `json:"user"`
 	Password    connectors.Secret   `json:"password"`
-	OAuth       *oauth.Client       `json:"oauth" format:"4"`
+	OAuth       *oauth.Client       `json:"oauth"`
 	Unknown     string              `json:"unknown"`
-	Repeats     *int                `json:"repeats" format:"4"`
-	RepeatAfter connectors.Duration `json:"repeat_after" format:"4"`
+	Repeats     *int                `json:"repeats"`
+	RepeatAfter connectors.Duration `json:"repeat_after"`
 	Timeout     connectors.Duration `json:"timeout"`
 	connectors.Certificates
 
@@ -95,7 +95,6 @@ func (m *mailer) Promise() connectors.Promise {
 		Target:     string(m.Server),
 		Duplicates: "at most once: an unknown outcome parks its lane",
 		Secrets:    m.SecretNames(append(m.OAuth.Secrets(), m.Password)...),
-		Format:     connectors.FormatOf(m),
 	}
 	if !p.OpenMark {
 		p.MaxRepeats, p.RepeatAfter = *cmp.Or(m.Repeats, new(defaultRepeats)), m.RepeatAfter.Or(defaultRepeatAfter)

@@ -68,7 +68,6 @@ func (p *publisher) Promise() connectors.Promise {
 		Target:     fmt.Sprintf("subject %s at %s", p.Subject, p.Servers[0]),
 		Duplicates: "the stream stops duplicates within its duplicate window; after that readers must, by the header id",
 		Secrets:    p.SecretNames(p.Password, p.Token, p.Credentials),
-		Format:     connectors.FormatOf(p),
 	}
 }
 

@@ -87,7 +87,6 @@ func (w *writer) Promise() connectors.Promise {
 		Target:     "the database of secret:" + string(w.URL),
 		Duplicates: "once: the table " + w.Table + " stops duplicates in the statement's own transaction",
 		Secrets:    connectors.Names(w.URL),
-		Format:     w.Statement.format,
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"regexp"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -21,11 +20,7 @@ type statement struct {
 	sql    string
 	types  []uint32
 	values []func(*connectors.Event) string
-	format uint32 // as in connectors.Promise
 }
-
-// keyFormat is the first cluster format whose nodes know the parameter @idempotency_key.
-const keyFormat = 4
 
 // effectful matches a statement that begins with an allowed keyword, after any comments. The statement must
 // commit in one transaction with the row that marks the event as processed, in the table processed_events.
@@ -69,9 +64,6 @@ func (s *statement) UnmarshalText(text []byte) error {
 		return err
 	}
 	s.sql = sql
-	if strings.Count(sql, "@idempotency_key") < strings.Count(string(text), "@idempotency_key") {
-		s.format = keyFormat
-	}
 	for _, argument := range used {
 		p, known := argument.(parameter)
 		if !known {

@@ -105,7 +105,6 @@ func (a *adder) Promise() connectors.Promise {
 		Target:     fmt.Sprintf("stream %s at %s", a.Stream, a.Server),
 		Duplicates: "Redis stops duplicates, but may lose entries that it has acknowledged",
 		Secrets:    a.SecretNames(a.Password),
-		Format:     connectors.FormatOf(a),
 	}
 }
 

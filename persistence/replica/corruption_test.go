@@ -17,7 +17,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"writ/internal/base/format"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/raftlog"
 	nodev1 "writ/proto/writ/node/v1"
@@ -349,13 +348,16 @@ func TestOlderCopyOfADirectoryIsLogCorruption(t *testing.T) {
 }
 
 func testOlderCopyOfADirectoryIsLogCorruption(t *testing.T) {
-	c := newCluster(t, 2, func(c *Config) { c.format = format.Base }) // in later formats, the stamps notice it first
+	c := newCluster(t, 2, nil)
 	c.start("a")
 	c.open("a", shardConfig(0, 1, []Server{c.server("a", 1)}))
 	c.onLeader("a learner", func(r *Replica) error { return r.AddLearner(t.Context(), c.server("b", 2)) })
 	copies := t.TempDir()
 	for round := range uint64(2) {
-		c.start("b")
+		stamps := &c.start("b").rollbackDetector
+		stamps.mu.Lock()
+		stamps.stamped = time.Now().Add(time.Hour) // as if the writes came before the next stamp, which would show their loss first
+		stamps.mu.Unlock()
 		c.open("b", shardConfig(0, 2, nil))
 		for version := 2 * round; version < 2*round+2; version++ {
 			c.write(0, "e", version, fmt.Sprint(version))

@@ -29,7 +29,7 @@ func TestEntriesAreOfTheActiveFormat(t *testing.T) {
 			}
 			return n
 		}
-		for _, active := range []uint32{format.Base, format.Max, format.Note} {
+		for _, active := range []uint32{format.Oldest, format.Max, format.Note} {
 			b.active.Store(active)
 			b.propose("1", "2")
 			b.leadership.Barrier(b.note("barrier"))
@@ -112,7 +112,7 @@ func TestANewerMetaStateStopsTheMetaReplica(t *testing.T) {
 				ok, reason := leader.Ready()
 				return !ok && strings.Contains(reason, "start a newer version")
 			})
-			if got := ActiveFormat(leader.State()); got != format.Base {
+			if got := ActiveFormat(leader.State()); got != format.Oldest {
 				t.Errorf("active format %d", got)
 			}
 		})
@@ -143,7 +143,7 @@ func testMetaCommandsAreOfTheActiveFormat(t *testing.T) {
 			got = append(got, command.GetFormat())
 		}
 	}
-	want := []uint32{format.Base, format.Base, format.Max}
+	want := []uint32{format.Oldest, format.Oldest, format.Max}
 	if len(got) != len(want) || got[0] != want[0] || got[1] != want[1] || got[2] != want[2] {
 		t.Errorf("formats %v, want %v", got, want)
 	}

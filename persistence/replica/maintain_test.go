@@ -7,30 +7,20 @@ import (
 	"testing"
 	"time"
 
-	"writ/internal/base/format"
-	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/virtual"
 )
 
-// After an upgrade the file is converted while the replica serves. From then on it is opened
-// without being read, and damage that no command meets is found by the scrub.
-func TestFileIsConvertedAndScrubbed(t *testing.T) { virtual.Test(t, testFileIsConvertedAndScrubbed) }
+// A file is opened without being read, and damage that no command meets is found by the scrub.
+func TestFileIsScrubbed(t *testing.T) { virtual.Test(t, testFileIsScrubbed) }
 
-func testFileIsConvertedAndScrubbed(t *testing.T) {
-	c := newCluster(t, 1, func(config *Config) {
+func testFileIsScrubbed(t *testing.T) {
+	c := startCluster(t, 1, func(config *Config) {
 		config.Store.quickOpen, config.Store.maintainInterval = 1, 10*time.Millisecond
 	})
-	metas, node := startMeta(t, c), c.nodes[0]
-	c.openAll(0)
+	node := c.nodes[0]
 	c.write(0, "cold", 0, "nobody reads this")
 	r := c.host(node).Replica(0)
 	flush(t, r)
-	if err := metaLeader(t, metas).Update(t.Context(), func(s *nodev1.MetaState) error { s.ActiveFormat = format.Max; return nil }); err != nil {
-		t.Fatal(err)
-	}
-	c.write(0, "other", 0, "x")
-	eventually(t, "the conversion", func() bool { return !r.Store().Outdated() })
-	c.wantEverywhere(0, "cold", "nobody reads this")
 
 	restart := func(change func([]byte) []byte) {
 		noError(t, c.stop(node))

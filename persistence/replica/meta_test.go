@@ -12,7 +12,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
 	"writ/persistence/replica/internal/raftlog"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/virtual"
@@ -227,9 +226,6 @@ func testMetaLogIsBoundedInBytes(t *testing.T) {
 	metas := startMeta(t, c)
 	put(t, metas, "first", "z")
 	m := metaLeader(t, metas)
-	if err := m.Update(t.Context(), func(s *nodev1.MetaState) error { s.ActiveFormat = format.MetaPatches; return nil }); err != nil {
-		t.Fatal(err)
-	}
 	const entries = 2 * raftlog.MinTrailing
 	for i := range entries {
 		put(t, metas, "large", fmt.Sprint(i, strings.Repeat("z", int(m.timing.LogBytes/(entries-8)))))

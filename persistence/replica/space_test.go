@@ -11,8 +11,6 @@ import (
 	"time"
 
 	"writ/internal/base/format"
-	"writ/persistence"
-	recordv1 "writ/proto/writ/record/v1"
 	"writ/test/helpers/virtual"
 )
 
@@ -155,55 +153,6 @@ func testNoSpaceForACopyCostsNoFlush(t *testing.T) {
 func temporaryFiles(t *testing.T, dataDir string) []string {
 	t.Helper()
 	return slices.DeleteFunc(filesIn(t, filepath.Join(dataDir, shardsDir)), func(name string) bool { return filepath.Ext(name) == ".db" })
-}
-
-// Format 9 does not compress large replies, so the converted file is far larger than expected. The conversion gives up
-// within the free space, and does not begin again until there is more.
-func TestConversionThatOutgrowsTheDiskGivesUpOnce(t *testing.T) {
-	virtual.Test(t, testConversionThatOutgrowsTheDiskGivesUpOnce)
-}
-
-func testConversionThatOutgrowsTheDiskGivesUpOnce(t *testing.T) {
-	var free, largest atomic.Int64
-	free.Store(24 << 20)
-	active := format.Runs - 1
-	c := startCluster(t, 1, func(config *Config) {
-		config.format = active
-		config.CheckSpace = func(bytes int64) error {
-			written := persistence.FileSize(filepath.Join(config.Dir, shardsDir, "shard-0000-1-1.db"+persistence.TempSuffix))
-			largest.Store(max(largest.Load(), written))
-			if written+bytes > free.Load() {
-				return errors.New("full")
-			}
-			return nil
-		}
-	})
-	_, l := c.leadership(0, 0)
-	for i := range 64 {
-		noError(t, propose(l, commandWithReply(fmt.Sprint("e", i), make([]byte, 500_000))))
-	}
-	noError(t, c.stop("a"))
-	active = format.Runs
-	c.start("a")
-	r := c.open("a", shardConfig(0, 1, nil))
-	eventually(t, "the reason to be listed", func() bool { return r.Upkeep() != nil })
-	if n := largest.Swap(0); n == 0 || n > free.Load() {
-		t.Fatalf("the conversion has written %d bytes, with %d free", n, free.Load())
-	}
-	<-time.After(2 * conversionRetry)
-	if n := largest.Load(); n > 0 || r.Upkeep() == nil {
-		t.Fatalf("another attempt has written %d bytes, and the reason is %v", n, r.Upkeep())
-	}
-	free.Store(100 << 20)
-	<-time.After(conversionRetry)
-	eventually(t, "the conversion", func() bool { return !r.Store().Outdated() })
-}
-
-func commandWithReply(id string, reply []byte) *recordv1.Record {
-	rec := commitOf(id, 0, "x")
-	rec.GetCommit().Key = &recordv1.Key{CommandType: "test.Do", Key: []byte("key"), FingerprintAlgorithm: 1, Fingerprint: make([]byte, 8), AcceptedAt: 1, ExpiresAt: int64(time.Hour)}
-	rec.GetCommit().Outcome = &recordv1.Outcome{Decision: recordv1.Outcome_EXECUTED, Reply: &recordv1.Payload{Type: "test.Reply", Schema: 1, Data: reply}, Version: 1}
-	return rec
 }
 
 func TestCompactionRunsOnANodeThatRefusesCommands(t *testing.T) {

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/base/format"
 	"writ/internal/base/metachange"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/slowness"
@@ -111,7 +113,7 @@ func (n *fakeNode) start(zone string, c ControllerConfig) {
 	n.reconciler = NewReconciler(ReconcilerConfig{Node: n.name, Incarnation: n.id.Incarnation(), Placements: n, Replicas: n, Reporter: n, Logger: slog.New(slog.NewTextHandler(&n.log, nil))})
 	n.reconciler.config.Slow = func() bool { return n.slowness.Status().HandsOver }
 	n.reconciler.config.Stalled = n.slowness.NoteStall
-	n.registrar = NewRegistrar(RegistrarConfig{Identity: n.id, Zone: zone, FormatMax: max(n.reads, 1), Meta: n, Members: fakeMembers{n}, Controller: n.controller, Peers: n, Directory: fakeDirectory{n}})
+	n.registrar = NewRegistrar(RegistrarConfig{Identity: n.id, Zone: zone, FormatMax: cmp.Or(n.reads, format.Oldest), Meta: n, Members: fakeMembers{n}, Controller: n.controller, Peers: n, Directory: fakeDirectory{n}})
 }
 
 func (n *fakeNode) stop() {

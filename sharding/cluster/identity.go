@@ -56,7 +56,7 @@ type identityRecord struct {
 	// ReplacedBy is set if this node's cluster has been replaced by a restored cluster. It is the id of the
 	// restored cluster.
 	ReplacedBy string `json:"replaced_by,omitempty"`
-	// MetTwin is described at [Identity.NoteTwin]. Version 0.12.0 drops it.
+	// MetTwin is described at [Identity.NoteTwin].
 	MetTwin bool `json:"met_twin,omitempty"`
 }
 

@@ -205,7 +205,6 @@ func TestSplitOrdersThatAreRefused(t *testing.T) {
 		req    *nodev1.SplitRequest
 		change func(*nodev1.MetaState)
 	}{
-		"writ cluster upgrade":  {splitShard(0), func(s *nodev1.MetaState) { s.ActiveFormat = format.Splits - 1 }},
 		"shards are 0 to 3":     {splitShard(4), nil},
 		"there is no shard 429": {splitShard(1<<32 - 1), nil},
 		"cannot be merged":      {splitTo(3), nil},

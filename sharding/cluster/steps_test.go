@@ -154,7 +154,7 @@ func TestRegister(t *testing.T) {
 		return &nodev1.MetaState{ClusterId: "c", Nodes: map[string]*nodev1.NodeEntry{
 			"n1": {Name: "n1", Incarnation: "one", Zone: "z", State: nodev1.NodeEntry_DRAINING},
 			"n2": {Name: "n2", Incarnation: "two", State: nodev1.NodeEntry_REMOVED},
-		}, ActiveFormat: 2}
+		}, ActiveFormat: 12}
 	}
 	for name, x := range map[string]struct {
 		req    *nodev1.RegisterRequest
@@ -177,13 +177,13 @@ func TestRegister(t *testing.T) {
 		"lost, but out of date":   {req: &nodev1.RegisterRequest{Node: "n1", Incarnation: "x", Replaces: "zero"}, reason: entity.Denied, text: "out of date"},
 		"lost, but removed":       {req: &nodev1.RegisterRequest{Node: "n2", Incarnation: "x", Replaces: "two"}, reason: entity.Denied, text: "clear its data directory"},
 		"foreign":                 {req: &nodev1.RegisterRequest{Node: "n3", Incarnation: "x", ClusterId: "d"}, reason: entity.Denied, text: "cluster d"},
-		"reads too little":        {req: &nodev1.RegisterRequest{Node: "n3", Incarnation: "x", FormatMax: 1}, reason: entity.Denied, text: "writes format 2: start a newer version"},
-		"known, now too old":      {req: &nodev1.RegisterRequest{Node: "n1", Incarnation: "one", Zone: "z", ClusterId: "c", FormatMax: 1}, reason: entity.Denied, text: "up to 1"},
+		"reads too little":        {req: &nodev1.RegisterRequest{Node: "n3", Incarnation: "x", FormatMax: 11}, reason: entity.Denied, text: "writes format 12: start a newer version"},
+		"known, now too old":      {req: &nodev1.RegisterRequest{Node: "n1", Incarnation: "one", Zone: "z", ClusterId: "c", FormatMax: 11}, reason: entity.Denied, text: "up to 11"},
 		"without an incarnation":  {req: &nodev1.RegisterRequest{Node: "n3"}, reason: entity.Invalid},
 		"without any name at all": {req: &nodev1.RegisterRequest{Incarnation: "x"}, reason: entity.Invalid},
 	} {
 		s := state()
-		x.req.FormatMax = cmp.Or(x.req.FormatMax, 2)
+		x.req.FormatMax = cmp.Or(x.req.FormatMax, 12)
 		err := register(s, x.req, x.alive)
 		if entity.ReasonOf(err) != x.reason || (err != nil && !strings.Contains(err.Error(), x.text)) {
 			t.Errorf("%s: %v", name, err)
@@ -246,7 +246,7 @@ func TestMoveOfTheLeadership(t *testing.T) {
 		}}},
 	}
 	want := proto.CloneOf(s)
-	want.Shards[0].Preferred = "n2"
+	want.Shards[0].Preferred, want.Shards[0].MovedVersion = "n2", 1
 	for range 2 { // an operator whose answer was lost asks again
 		if err := moveShard(s, &nodev1.MoveShardRequest{Shard: 0, To: "n2"}); err != nil || !proto.Equal(s, want) {
 			t.Errorf("got %v, %v", s, err)

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -363,7 +364,7 @@ func TestWipedNodeIsTakenInAsNewIncarnation(t *testing.T) {
 			n.start("", config(three...))
 			w.settle(name + " wiped")
 			// The old disk turns up again.
-			req := &nodev1.RegisterRequest{ClusterId: "c", Node: name, Incarnation: old}
+			req := &nodev1.RegisterRequest{ClusterId: "c", Node: name, Incarnation: old, FormatMax: format.Max}
 			_, err := w.nodes[w.meta.leader.Node].controller.Register(t.Context(), req)
 			if err == nil || !strings.Contains(err.Error(), "out of date") {
 				t.Errorf("the old incarnation is let in: %v", err)

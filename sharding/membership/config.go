@@ -23,7 +23,7 @@ type Member struct {
 	GRPC, HTTP, Raft  string
 	// API is the address of the HTTP API if it has a port of its own.
 	API string
-	// Build identifies the binary. It is empty before version 0.5.0.
+	// Build identifies the binary.
 	Build string
 	// Gossip is the gossip address as other nodes see it. This package fills it in.
 	Gossip    string

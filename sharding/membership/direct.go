@@ -7,7 +7,7 @@ import (
 )
 
 // Tell sends a small payload to one member's [Config.Told], in a datagram. It may be lost, but never waits
-// behind other data in a connection. Nodes before version 0.6.0 ignore it.
+// behind other data in a connection.
 func (g *Gossip) Tell(node string, payload []byte) {
 	m, known := g.Lookup(node)
 	if !known {

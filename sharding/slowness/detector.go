@@ -61,7 +61,7 @@ type Status struct {
 type message struct {
 	Link time.Duration // the queueing delay from the sender to this peer, or 0 if it is not known
 	Vitals
-	LosesLarge bool // the sender's large packets do not reach this peer; missing before version 0.12.0
+	LosesLarge bool // the sender's large packets do not reach this peer
 }
 
 type peerMessage struct {

@@ -79,7 +79,7 @@ func (m migration) refuses(node, words string) {
 	m.awaitLog(node, words)
 }
 
-// Shards that were written in format 3 split under load, once the cluster is upgraded.
+// Shards that were written in format 3 split under load, without an operator's upgrade.
 func TestProcessSplitAfterUpgrade(t *testing.T) {
 	beside(t)
 	if exec.Command("git", "cat-file", "-e", releases.Named("0.2.0").Commit).Run() != nil {
@@ -92,11 +92,6 @@ func TestProcessSplitAfterUpgrade(t *testing.T) {
 	m.kill(nodes...)
 	m.upgrade(nodes...)
 	must(t, AwaitReady(ctx, m.cluster, nodes...))
-	m.rig.refuses("writ cluster upgrade", "cluster", "split", "0", "--addr", m.addr())
-	must(t, eventually(ctx, "the upgrade", func(ctx context.Context) error {
-		_, err := m.links.Admin(nodes[0]).Upgrade(ctx, &nodev1.UpgradeRequest{})
-		return err
-	}))
 	splitter := Splitter{m.cluster, m.links}
 	version, err := splitter.Order(ctx, &nodev1.SplitRequest{Order: &nodev1.SplitRequest_Total{Total: 4}})
 	must(t, err)

@@ -17,7 +17,6 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	points "writ/internal/base/fault"
-	"writ/internal/base/format"
 	"writ/internal/tools/suite"
 	v1 "writ/proto/writ/combined/v1"
 )
@@ -31,8 +30,6 @@ const (
 
 	// fileRewritten counts compactions and conversions.
 	fileRewritten = "a shard file is rewritten"
-	// conversionTime is the time within which a node converts a small file.
-	conversionTime = 11 * time.Second
 
 	// keptEntries is the least number of entries that a trimmed Raft log can keep.
 	keptEntries = 64
@@ -64,7 +61,6 @@ func allOperations() []operation {
 		{"split", 1, (*trial).split, (*trial).resumeSplit},
 		{"compaction", 1, (*trial).compact, (*trial).restart},
 		{"merge", 1, (*trial).merge, (*trial).restart},
-		{"conversion", 1, (*trial).convert, (*trial).resumeConversion},
 	}
 }
 
@@ -154,9 +150,6 @@ func runPowerCuts(ctx context.Context, name, dir string) {
 	w.features, w.tree = []feature{counters{}}, 1
 	atPoint = func(points.Name) error { return nil }
 	setLimits(map[string]int{"replica.trailingLogs": keptEntries, "replica.snapshotThreshold": 1, "persistence.defaultExtentBytes": 2048})
-	if name == "conversion" {
-		firstFormat = format.Runs - 1
-	}
 	var last *cut
 	w.drive(func() {
 		w.writeCredentials()
@@ -347,25 +340,6 @@ func (t *trial) merge() {
 		}
 	}
 	t.must(violated("runs are merged", "no merge has taken several steps"))
-}
-
-// convert raises the format of a cluster whose file has no runs yet.
-func (t *trial) convert() {
-	before := t.counts[fileRewritten]
-	t.insist("cluster", "upgrade")
-	t.watch(func() error {
-		t.send(3)
-		t.pass(conversionTime)
-		if t.counts[fileRewritten] == before {
-			return violated("a node converts its files", "it has not within %v", conversionTime)
-		}
-		return nil
-	})
-}
-
-func (t *trial) resumeConversion(c *cut) {
-	t.restart(c)
-	t.pass(conversionTime)
 }
 
 func splitCommand() []string { return []string{"cluster", "split", "--to", "2", "--wait", "1m"} }

@@ -144,7 +144,7 @@ func TestRenewals(t *testing.T) {
 	})
 }
 
-func TestAWorkerSendsNoRenewalToAnOlderNode(t *testing.T) {
+func TestAWorkerSendsNoRenewalThatIsNotOffered(t *testing.T) {
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

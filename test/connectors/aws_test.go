@@ -96,7 +96,6 @@ func TestRoleAndObjectLock(t *testing.T) {
 	store, err := objectstore.Open("s3://backups/a b+ü", os.Getenv, nil)
 	must(t, err)
 	c := open(t, "s3", `{"url": "http://`+addr+`/events"}`, nil)
-	equal(t, "format", c.Promise().Format, 4)
 	for i, size := range []int{1, 16<<20 + 1} {
 		must(t, c.Check(within(t)))
 		send(t, c, "taken", lane(awkward[i+2], 1)...)

@@ -91,7 +91,6 @@ func TestClientCertificates(t *testing.T) {
 			c := open(t, connector, `{"ca": "secret:ca", "client_cert": "secret:client", "client_key": "secret:client", `+settings+`}`,
 				func(name string) (string, error) { return vault.Load().(connectors.Secrets)(name) })
 			says(t, c.Promise().Secrets, "ca client")
-			equal(t, "format", c.Promise().Format, 4)
 			for _, wrong := range []connectors.Secrets{secrets("ca", untrusted, "client", client), secrets("ca", server, "client", untrusted), secrets("ca", "no PEM", "client", client)} {
 				vault.Store(wrong)
 				equal(t, "the check fails", c.Check(within(t)) != nil, true)
@@ -176,6 +175,5 @@ func TestKafkaLoginWithoutPassword(t *testing.T) {
 		send(t, c, "taken", lane("a", 1)...)
 		says(t, login.Load(), want)
 		equal(t, "the role's session token is sent", strings.Contains(fmt.Sprint(login.Load()), "session-"), mechanism == "AWS_MSK_IAM")
-		equal(t, "format", c.Promise().Format, map[string]uint32{"AWS_MSK_IAM": 4, "OAUTHBEARER": 5}[mechanism])
 	}
 }

@@ -81,7 +81,6 @@ func TestPostgres(t *testing.T) {
 		events[0].IdempotencyKey, events[1].IdempotencyKey = "charge/1", "charge/1"
 		send(t, c, "taken taken", events...)
 		equal(t, "rows", query("table t"), "[charge/1]")
-		equal(t, "format", c.Promise().Format, 4)
 	})
 
 	run("pruned", "n int", insert, func(t *testing.T, c connectors.Connector, query func(string) string) {

@@ -105,7 +105,7 @@ func drawChanges(r *rand.Rand, l library) (all []change) {
 		for i := 0; i < len(l.shapes) && (t.name == "enum" || (field{valueType: t}).hasMembers()); i++ {
 			add("reorder", l.shapes[i], func(f *field) { slices.Reverse(f.members) })
 			add("respell", l.shapes[i], func(f *field) { f.members[1].value = "d" })
-			if t.name != "enum" && !*only050 {
+			if t.name != "enum" {
 				add("former name", l.shapes[i], func(f *field) { m := &f.members[r.IntN(2)]; m.value, m.former = "d", m.value })
 			}
 			if i > 0 {
@@ -113,7 +113,7 @@ func drawChanges(r *rand.Rand, l library) (all []change) {
 			}
 			add("swap", shape(), func(f *field) { f.members[0].value, f.members[1].value = "b", "a" })
 			add("remove", shape(), func(f *field) { f.members = slices.Delete(f.members, 1, 2) })
-			if t.name != "enum" && !*only050 {
+			if t.name != "enum" {
 				add("pin and reorder", "plain", func(f *field) { f.pinned = "a"; slices.Reverse(f.members) })
 				add("add", "plain", func(f *field) { f.members[1].value = "" })
 			}

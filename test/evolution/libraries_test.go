@@ -33,18 +33,13 @@ type kind struct {
 
 func libraries() map[string]library {
 	shapes := []string{"plain", "optional", "list", "map", "nested", "union", "required"}
-	withoutNew := shapes
-	if *only050 {
-		withoutNew = shapes[:len(shapes)-1]
-	}
-	isNew := func(t valueType) bool { return *only050 && t.family == "text" && t.python != "str" }
 	variant := func(f field) string { return f.id() + "_v" }
 	return map[string]library{
-		"python": {func(t valueType) bool { return t.python != "" }, withoutNew, func(f field) string {
+		"python": {func(t valueType) bool { return t.python != "" }, shapes, func(f field) string {
 			return f.id() + "_" + strings.ToLower(strings.NewReplacer("@", f.enum(), "Literal", "str").Replace(f.python))
 		}, buildPython},
-		"typescript": {func(t valueType) bool { return t.typescript != "" && !isNew(t) }, shapes, variant, buildTypeScript},
-		"go":         {func(t valueType) bool { return t.proto != "" && !isNew(t) }, withoutNew, variant, buildGo},
+		"typescript": {func(t valueType) bool { return t.typescript != "" }, shapes, variant, buildTypeScript},
+		"go":         {func(t valueType) bool { return t.proto != "" }, shapes, variant, buildGo},
 	}
 }
 
@@ -191,9 +186,7 @@ func buildGo(t *testing.T, dir string, kinds []kind) []string {
 	t.Helper()
 	source := `syntax = "proto3"; package app; import "google/protobuf/duration.proto"; import "google/protobuf/timestamp.proto";
 		message Look {} message Seen { string json = 1; }`
-	if !*only050 {
-		source += `import "writ/schema/v1/options.proto";`
-	}
+	source += `import "writ/schema/v1/options.proto";`
 	main := testdata(t, "main.go.txt") + "func main() { worker.Main(worker.App{Name: \"app\", Kinds: []entity.Definer{\n"
 	for n, k := range kinds {
 		for _, f := range k.fields {

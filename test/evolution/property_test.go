@@ -15,7 +15,6 @@ import (
 
 var (
 	seedFlag = flag.Uint64("seed", 1, "the seed of the generated apps; 0 draws one")
-	only050  = flag.Bool("only-0.5.0", false, "generate only declarations that version 0.5.0 accepts")
 )
 
 // perKind is the number of fields in a kind, which can have that many indexes.

@@ -1,13 +1,9 @@
 package evolution
 
 import (
-	"os/exec"
 	"regexp"
 	"testing"
 )
-
-// untypedRelease is the commit of version 0.5.0, whose libraries do not report types.
-const untypedRelease = "366f1c3d"
 
 // expect returns a function that checks an exit status or HTTP status, and matches the output against patterns.
 func (c cluster) expect(want int, patterns ...string) func(status int, output string) {
@@ -21,36 +17,19 @@ func (c cluster) expect(want int, patterns ...string) func(status int, output st
 	}
 }
 
-// untypedLibraries returns a source tree that has only the libraries of version 0.5.0.
-func untypedLibraries(t *testing.T) string {
-	t.Helper()
-	if exec.CommandContext(t.Context(), "git", "cat-file", "-e", untypedRelease).Run() != nil {
-		t.Skip("SKIP: the repository's history lacks version 0.5.0")
-	}
-	dir := t.TempDir()
-	run(t, "bash", "-euc", `git -C ../.. archive $1 sdk | tar -xC "$0"`, dir, untypedRelease)
-	return dir
-}
-
-// TestLifeOfAnApp upgrades an app's library, and then changes its types.
+// TestLifeOfAnApp deploys an app, and then changes its types.
 func TestLifeOfAnApp(t *testing.T) {
 	if testing.Short() {
 		t.Skip("SKIP: slow, and needs Python")
 	}
 	t.Parallel()
-	c, dir := startCluster(t), untypedLibraries(t)
-	with := func(root string, edits ...string) []string {
-		return append([]string{"env", "PYTHONDONTWRITEBYTECODE=1", "PYTHONPATH=" + root + "/sdk/python", tool(t, "python3"), "testdata/shop.py"}, edits...)
+	c, dir := startCluster(t), t.TempDir()
+	shop := func(edits ...string) []string {
+		return append([]string{"env", "PYTHONDONTWRITEBYTECODE=1", "PYTHONPATH=../../sdk/python", tool(t, "python3"), "testdata/shop.py"}, edits...)
 	}
-	shop := func(edits ...string) []string { return with("../..", edits...) }
-
-	t.Log("a new worker serves the manifest of the old library, and an old worker that of the new one")
-	c.expect(0)(c.deploy("", with(dir)))
+	c.expect(0)(c.deploy("", shop()))
 	stop := c.start(shop())
-	c.expect(200, `"total":""`)(c.call("order/a/Order", `{"status":"cancelled"}`))
-	stop()
-	stop = c.start(with(dir))
-	c.expect(0, "0 breaking changes, 2 warnings", `the index "total" change`, "is at version")(c.deploy("--wait 1m", shop()))
+	c.expect(200, `"total":"0"`)(c.call("order/a/Order", `{"status":"cancelled"}`))
 	c.expect(200, `"total":"0"`)(c.call("order/b/Order", `{"tip":"9,90"}`))
 
 	t.Log("the cluster uses the types")

@@ -244,8 +244,7 @@ func (in *inbox) ack(c *admission.Call, d *Delivery, answer *nodev1.DeliverRespo
 
 // gap handles a delivery whose first new event is not the next one in its lane. It waits for a barrier, tries
 // the delivery once more, and only then reports the gap. The barrier is needed because a deposed leader could
-// wrongly conclude that events are missing. The wait also gives the missing events time to arrive: a sender
-// that runs format 1 sends the deliveries of one lane concurrently, so they can arrive out of order.
+// wrongly conclude that events are missing.
 func (in *inbox) gap(c *admission.Call, d *Delivery) {
 	in.a.barrier(func(err error) {
 		switch {

@@ -87,7 +87,7 @@ func (sg *sagas) obey(d *decision, event *recordv1.Row) error {
 // childOf returns the open saga that a control is for, or nil.
 func (sg *sagas) childOf(control *recordv1.Row) (*openSaga, error) {
 	ids, err := sg.openIDs("")
-	// A child from before format.SagaTrees has no mark, so try the others too.
+	// A child from before format 8 has no mark, so try the others too.
 	mark := parentMark(control, control.GetRequest().GetControl().GetCall())
 	if i := slices.IndexFunc(ids, func(id string) bool { return strings.HasPrefix(id[2*idPrefixBytes:], mark) }); i > 0 {
 		ids[0], ids[i] = ids[i], ids[0]

@@ -387,7 +387,7 @@ func testClosingLaneWhoseDestinationLacksAnEvent(t *testing.T) {
 		noError(t, store.RaiseLane(persistence.LaneName{Source: ref("x"), Destination: ref(to)}, 2))
 		meta, term := store.Meta(), uint64(100) // beyond the log, which a recovery would apply on top
 		step := &recordv1.Purge{Step: recordv1.Purge_CLOSE_LANE, Entity: protoref.Of(ref("x")), Other: protoref.Of(ref(to)), Number: 2}
-		entry, _ := proto.Marshal(&recordv1.Entry{Format: format.Purge, Records: []*recordv1.Record{
+		entry, _ := proto.Marshal(&recordv1.Entry{Format: format.Oldest, Records: []*recordv1.Record{
 			{Epoch: meta.GetEpoch(), Term: term, Body: &recordv1.Record_Purge{Purge: step}},
 		}})
 		results, err := store.Apply(meta.GetIndex()+100, term, entry)

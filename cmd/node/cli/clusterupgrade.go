@@ -53,7 +53,7 @@ func (c *clusterUpgradeCommand) upgrade(ctx context.Context, admin nodev1.AdminS
 
 // formatLine describes the active format, and whether it can be raised.
 func formatLine(s *nodev1.StatusResponse) string {
-	active := max(s.GetMeta().GetActiveFormat(), format.Base)
+	active := max(s.GetMeta().GetActiveFormat(), format.Oldest)
 	oldest, newest := uint32(0), active
 	for _, n := range s.GetMeta().GetNodes() {
 		if n.GetState() == nodev1.NodeEntry_REMOVED {

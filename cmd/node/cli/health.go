@@ -88,9 +88,6 @@ func (c *healthCommand) ask(ctx context.Context) (ok bool, text string, err erro
 	// Use a new transport, so that HTTP_PROXY is ignored.
 	res, err := (&http.Client{Transport: &http.Transport{DialContext: socket.DialHTTP, DisableKeepAlives: true}}).Do(req)
 	if err != nil {
-		if speaksFirst(ctx, c.HTTP) {
-			return false, "", fmt.Errorf("the server at %s does not speak HTTP: check that this is the node's HTTP port and not its gRPC port", c.HTTP)
-		}
 		if whole, ok := errors.AsType[*url.Error](err); ok { // unwrap the error, because its text repeats the URL
 			err = whole.Err
 		}
@@ -99,21 +96,4 @@ func (c *healthCommand) ask(ctx context.Context) (ok bool, text string, err erro
 	defer res.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(res.Body, 64<<10))
 	return res.StatusCode == http.StatusOK, string(body), err
-}
-
-// speaksFirst reports whether the server at addr sends an HTTP/2 frame as soon as a client connects, as the
-// gRPC port of a node of 0.7.0 does. An HTTP/1 server waits for the client's request instead.
-func speaksFirst(ctx context.Context, addr string) bool {
-	conn, err := socket.Dial(ctx, addr)
-	if err != nil {
-		return false
-	}
-	defer func() { _ = conn.Close() }()
-	if deadline, ok := ctx.Deadline(); ok {
-		_ = conn.SetReadDeadline(deadline) // ignore the error: if this fails, the read below fails too
-	}
-	frame := make([]byte, 9) // an HTTP/2 frame header: length (3 bytes), type (1), flags (1) and stream id (4)
-	_, err = io.ReadFull(conn, frame)
-	const settings = 4
-	return err == nil && frame[3] == settings
 }

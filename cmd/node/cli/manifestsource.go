@@ -43,7 +43,7 @@ func manifestOf(ctx context.Context, std streams, argv []string, env ...string) 
 	file := filepath.Join(dir, "manifest")
 	find := func() ([]byte, error) {
 		text, err := configfile.Read(file)
-		if err != nil { // the libraries of 0.4.0 print the manifest, and so does a program in a container
+		if err != nil { // a program in a container prints its manifest
 			text, _ = configfile.Read(output.Name())
 		}
 		return manifestLine(text, "the output of "+argv[0])

@@ -16,7 +16,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/cmd/node/nodetest"
-	"writ/internal/base/format"
 	"writ/internal/tools/adminclient"
 	accountv1 "writ/proto/writ/account/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -351,7 +350,7 @@ func TestVerdictCanNameZeroAttempts(t *testing.T) {
 			t.Fatal(err)
 		}
 		call := adminclient.UnknownCall{Call: &sinkv1.Call{Attempts: test.attempts}, Repeated: true}
-		if got := v.mayBeUsedUp(call, format.Max); got != test.usedUp {
+		if got := v.mayBeUsedUp(call); got != test.usedUp {
 			t.Errorf("%+v: got %v", test, got)
 		}
 	}

@@ -217,7 +217,7 @@ func testClockJumpParksNoCall(t *testing.T) {
 	}
 }
 
-// A test that was written for 0.3.0 advances Config.Clock by hand, and expects its timers to fire.
+// A test advances Config.Clock by hand, and expects its timers to fire.
 func TestProvidedClockIsTrusted(t *testing.T) { virtual.Test(t, testProvidedClockIsTrusted) }
 
 func testProvidedClockIsTrusted(t *testing.T) {

@@ -18,7 +18,6 @@ func (n *Node) newWorkers() *remote.Pool {
 		Node:       n.cfg.ID, Logger: n.log, Failures: n.failures, Nodes: n.workerAddresses, MaxBytes: int64(n.cfg.Caps.Memory / 16),
 		ResumeLane: func(source, destination entity.Ref) { n.local.ResumeRunningCall(source, destination) },
 		Current:    func(app string) string { return n.apps.Current(app) },
-		Equivalent: func(app, manifest, earlier string) bool { return n.apps.Equivalent(app, manifest, earlier) },
 	})
 }
 

@@ -27,7 +27,7 @@ type Endpoint struct {
 	Bearer  connectors.Secret          `json:"bearer"`
 	Headers map[string]connectors.Text `json:"headers"`
 	Timeout connectors.Duration        `json:"timeout"`
-	OAuth   *oauth.Client              `json:"oauth" format:"4"`
+	OAuth   *oauth.Client              `json:"oauth"`
 	connectors.Certificates
 
 	own []string // the headers that the connector sets
@@ -106,7 +106,6 @@ func (p *Endpoint) Promise(secrets ...connectors.Secret) connectors.Promise {
 		Target:  cmp.Or(target, "secret:"+string(p.URL.Secret)),
 		Timeout: p.Timeout.Or(connectors.DefaultTimeout),
 		Secrets: p.SecretNames(slices.Concat(secrets, p.OAuth.Secrets(), []connectors.Secret{p.URL.Secret, p.Bearer})...),
-		Format:  connectors.FormatOf(p),
 	}
 }
 

@@ -109,8 +109,7 @@ func (c *Credentials) Use(data []byte) error {
 }
 
 // summarize computes the hash from the table's entries. An optional setting, such as the expiry, is included
-// only if the table uses it. Nodes of older versions, which lack that setting, then still compute the same hash
-// for the same table.
+// only if the table uses it, so that a new setting does not change the hash during an upgrade.
 func (t *tokenTable) summarize() {
 	lines := t.limits.lines()
 	for hash, id := range t.byHash {

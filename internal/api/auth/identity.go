@@ -88,8 +88,8 @@ func (id Identity) May(permission Permission) bool {
 	if slices.Contains(id.Permissions, permission) {
 		return true
 	}
-	// A token with all admin permissions also has Deploy and Work. Older versions of Writ do not know these
-	// two, so adding them to id.Permissions would make the hash of the same tokens differ between versions.
+	// A token with all admin permissions also has Deploy and Work. They are not added to id.Permissions,
+	// because the hash of the same tokens must not differ between versions.
 	return (permission == Deploy || permission == Work) && !slices.ContainsFunc(adminPermissions(), func(p Permission) bool { return !id.May(p) })
 }
 

@@ -178,7 +178,7 @@ func (t *issuerTable) summarize() {
 	}
 }
 
-// settings returns a text for the hash. An entry that version 0.12.0 accepts must have the text that it has there.
+// settings returns a text for the hash. The text of an entry must not differ between versions.
 func (from *issuer) settings() string {
 	parts := append([]string{from.name, from.source.Issuer}, from.audiences...)
 	for i, part := range parts {

@@ -87,7 +87,7 @@ func (id Identity) Redact(response proto.Message) proto.Message {
 }
 
 // RedactBadValues leaves only the counts in the result of a deploy's check, unless the caller has the permission View.
-// It keeps a blank example of each field, because the command line of 0.6.0 would otherwise see no bad values.
+// It keeps a blank example of each field, because the check finds the fields with bad values by their examples.
 func (id Identity) RedactBadValues(found *nodev1.BadValues, kind string) {
 	if found == nil || id.May(View) {
 		return

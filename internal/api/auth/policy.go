@@ -55,8 +55,8 @@ func onlyTenant(grants []Identity) string {
 // access returns a text that is equal for identities that allow the same.
 func (id Identity) access() string {
 	permissions := id.Permissions
-	// Newer versions of Writ give an "admin" token more permissions. List only those that it has in
-	// version 0.3.0, so that nodes of all versions compute the same hash for the same token table.
+	// An "admin" token gains each new permission. List a fixed set, so that nodes of all versions compute the same
+	// hash for the same token table.
 	if id.admin {
 		permissions = permissions[:slices.Index(permissions, ManageBackups)+1]
 	}

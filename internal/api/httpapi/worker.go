@@ -45,7 +45,7 @@ func (a *API) admitWorker(w http.ResponseWriter, r *http.Request, p Port) (peer 
 		return peer, err
 	}
 	query := r.URL.Query()
-	peer = remote.Peer{App: query.Get("app"), Manifest: query.Get("manifest"), Name: query.Get("name"), Functions: query.Has("functions"), Typed: query.Has("types")}
+	peer = remote.Peer{App: query.Get("app"), Manifest: query.Get("manifest"), Name: query.Get("name"), Functions: query.Has("functions")}
 	peer.LibraryVersion = libraryVersion(query.Get("library_version"))
 	peer.Takeovers = query.Has("takeovers")
 	peer.Reports = query.Has("reports")

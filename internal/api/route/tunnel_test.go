@@ -151,7 +151,6 @@ func (m refusingMesh) Tunnel(grpc.BidiStreamingServer[nodev1.TunnelFrame, nodev1
 	return grpcerr.ToStatus(entity.Errorf(m.reason, "no tunnel"))
 }
 
-// Version 0.3.0 refuses a tunnel to a stopped node with DENIED.
 func TestRefusedTunnelIsNotThePeersAnswer(t *testing.T) {
 	t.Parallel()
 	for _, reason := range []entity.Reason{entity.Denied, entity.Invalid, entity.Overloaded, entity.OutcomeUnknown} {

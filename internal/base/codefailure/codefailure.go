@@ -72,9 +72,9 @@ var (
 	ownFrames = regexp.MustCompile(`(?s)^goroutine .*\npanic\([^\n]*\n[^\n]*\n|\nwrit/actors/(entity\.\(\*Handler\)\.Call|worker\.functionBody\.run)\(.*`)
 )
 
-// placeOf groups failures by their stacks and wordings. A library of version 0.9.0 has the stack in the message.
+// placeOf groups failures by their stacks and wordings.
 func placeOf(f *nodev1.CodeFailure) place {
-	frames := strings.Join(frame.FindAllString(cmp.Or(f.GetStack(), f.GetMessage()), -1), "")
+	frames := strings.Join(frame.FindAllString(f.GetStack(), -1), "")
 	return place{
 		owner{Code{f.GetHandler(), f.GetStep(), f.GetSink()}, f.GetEntity().GetKind()},
 		sha256.Sum256([]byte(cmp.Or(frames, opening.FindString(f.GetMessage())))),

@@ -9,7 +9,7 @@ import (
 // Require returns nil if the active format has a feature, which is one of this package's constants. Otherwise
 // it returns the error that refuses the feature. "what" is the subject of its sentence, such as "a job".
 func Require(active, feature uint32, what string) error {
-	active = max(active, Base)
+	active = max(active, Oldest)
 	if active >= feature {
 		return nil
 	}

@@ -87,20 +87,20 @@ func TestAnyChangeArrives(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(10) {
 		t.Log("seed", seed)
-		r, state := rand.New(rand.NewPCG(seed, 0)), &nodev1.MetaState{ActiveFormat: format.MetaPatches}
+		r, state := rand.New(rand.NewPCG(seed, 0)), &nodev1.MetaState{ActiveFormat: format.Max}
 		for range 200 {
 			state, _ = change(t, state, func(s *nodev1.MetaState) {
 				for range 1 + r.IntN(8) {
 					mutate(r, s.ProtoReflect(), 0)
 				}
-				s.ActiveFormat = format.MetaPatches
+				s.ActiveFormat = format.Max
 			})
 		}
 	}
 }
 
 func large() *nodev1.MetaState {
-	s := &nodev1.MetaState{ActiveFormat: format.MetaPatches, Nodes: map[string]*nodev1.NodeEntry{}, AuditLog: &nodev1.AuditLog{}}
+	s := &nodev1.MetaState{ActiveFormat: format.Max, Nodes: map[string]*nodev1.NodeEntry{}, AuditLog: &nodev1.AuditLog{}}
 	for shard := range uint32(4096) {
 		p := &nodev1.ShardPlacement{Shard: shard, RangeFirst: uint64(shard) << 52, RangeLast: uint64(shard+1)<<52 - 1, Epoch: 1, Formed: true}
 		for i := range uint32(3) {
@@ -139,18 +139,14 @@ func TestSmallChangesOfALargeState(t *testing.T) {
 	}
 }
 
-// Nodes of the previous version know only whole states, up to the command that raises the format.
 // Fields of a later version cannot be named by a patch.
 func TestWholeStates(t *testing.T) {
 	t.Parallel()
 	unknown := protowire.AppendVarint(protowire.AppendTag(nil, 999, protowire.VarintType), 1)
-	for active, edit := range map[uint32]func(*nodev1.MetaState){
-		format.MetaPatches - 1: func(s *nodev1.MetaState) { s.ActiveFormat = format.MetaPatches },
-		format.MetaPatches:     func(s *nodev1.MetaState) { s.ProtoReflect().SetUnknown(unknown) },
-	} {
-		next, encoded := change(t, &nodev1.MetaState{ClusterId: "c", ActiveFormat: active}, edit)
+	for _, active := range []uint32{format.Base, format.Max} {
+		next, encoded := change(t, &nodev1.MetaState{ClusterId: "c", ActiveFormat: active}, func(s *nodev1.MetaState) { s.ProtoReflect().SetUnknown(unknown) })
 		command := &nodev1.MetaCommand{}
-		if err := proto.Unmarshal(encoded, command); err != nil || command.GetPatch() != nil || !proto.Equal(command.GetNext(), next) || command.GetFormat() != active {
+		if err := proto.Unmarshal(encoded, command); err != nil || command.GetPatch() != nil || !proto.Equal(command.GetNext(), next) || command.GetFormat() != max(active, format.Oldest) {
 			t.Errorf("format %d: %v, %v", active, command, err)
 		}
 		change(t, next, func(s *nodev1.MetaState) { s.Replication++ })

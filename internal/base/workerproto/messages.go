@@ -194,10 +194,10 @@ type Task struct {
 	State  Span   `json:"state"`
 	Pages  []Page `json:"pages,omitempty"`
 	Steps  []Step `json:"steps"`
-	// Deadlines says that the node reads Emission.Deadline, which version 0.5.0 would ignore. It is set only for kinds
+	// Deadlines says that the node reads Emission.Deadline. It is set only for kinds
 	// that have sinks or requests.
 	Deadlines bool `json:"deadlines,omitempty"`
-	// SagaTrees says that the node reads the options of a [Request] that version 0.6.0 would ignore, and sends
+	// SagaTrees says that the node reads the options of a [Request], and sends
 	// SagaInput.Results. It is set only for kinds with sagas.
 	SagaTrees bool `json:"saga_trees,omitempty"`
 }

@@ -52,7 +52,7 @@ type Lane struct {
 	Source Address `json:"source"`
 }
 
-// Orphan describes a call without an owner, with the fields of [FunctionCall]. A library of version 0.9.0 names only its lane.
+// Orphan describes a call without an owner, with the fields of [FunctionCall].
 type Orphan struct {
 	Lane
 	Ticket  string      `json:"ticket,omitempty"`

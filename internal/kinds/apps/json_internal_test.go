@@ -3,7 +3,6 @@ package apps
 import (
 	"bytes"
 	"fmt"
-	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/encoding/protojson"
@@ -12,7 +11,6 @@ import (
 	"writ/actors/entity"
 	"writ/internal/base/commandjson"
 	"writ/internal/base/fieldtype"
-	"writ/internal/base/format"
 )
 
 func withJSON(t *testing.T) *Version {
@@ -38,7 +36,7 @@ func withStrings(t *testing.T, v *Version, fields string) proto.Message {
 func TestJSONFieldsInEveryShape(t *testing.T) {
 	const text = `{"one":"12","list":[null,1e400,[]],"by":{"k":{"b":0.10,"a":""}},"inner":{"one":null},"plain":"{}"}`
 	m := withJSON(t).Message("a.S").New().Interface()
-	if _, err := (commandjson.Discard{}).Reply([]byte(text), m); err != nil {
+	if err := (commandjson.Discard{}).Reply([]byte(text), m); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := commandjson.Marshal(protojson.MarshalOptions{}, m); string(got) != text || err != nil {
@@ -67,18 +65,6 @@ func TestFingerprintsIgnoreTheSpellingOfJSON(t *testing.T) {
 		for a, b := range map[string]string{`{"b":1, "a":2}`: `{"a":2,"b":1}`, "1\n": "1", " 1": "1"} {
 			if bytes.Equal(of(a), of(b)) != want || bytes.Equal(of("[1,2]"), of("[2,1]")) {
 				t.Errorf("%s with %q and %q", fields, a, b)
-			}
-		}
-	}
-}
-
-func TestJSONFieldsWaitForTheFormat(t *testing.T) {
-	v := withJSON(t)
-	for _, active := range []uint32{format.FieldTypes - 1, format.JSONFields - 1, format.JSONFields} {
-		_, unstored := v.storedIn(active)
-		for _, err := range []error{unstored, v.CheckFormat(active)} {
-			if strings.Contains(fmt.Sprint(err), "the JSON field a.S.by") != (active < format.JSONFields) {
-				t.Errorf("format %d: %v", active, err)
 			}
 		}
 	}

@@ -169,12 +169,12 @@ type view struct {
 
 // versionID identifies a stored version. A manifest keeps its hash when the nodes begin to use its types.
 type versionID struct {
-	hash, equivalent string
-	typed            bool
+	hash  string
+	typed bool
 }
 
 func idOf(v *nodev1.AppVersion) versionID {
-	return versionID{v.GetHash(), strings.Join(v.GetEquivalentHashes(), " "), v.GetTyped()}
+	return versionID{v.GetHash(), v.GetTyped()}
 }
 
 // NewSet returns an empty Set. Its Sync method replaces the content of the given registry whenever the apps

@@ -35,7 +35,7 @@ func TestSetFollowsTheMetaState(t *testing.T) {
 	builder := apps.Builder{NewRegistry: entity.NewRegistry}
 	rules := apps.Rules{Builder: builder, Check: func(*nodev1.MetaState, *entity.Registry) error { return nil }}
 	registry, _ := entity.NewRegistry() // no kinds are valid
-	set, state := apps.NewSet(builder, registry, nil), &nodev1.MetaState{ActiveFormat: format.Apps - 1}
+	set, state := apps.NewSet(builder, registry, nil), &nodev1.MetaState{ActiveFormat: format.Max}
 	change := func(req *nodev1.DeployRequest, want string) {
 		t.Helper()
 		state.Version++
@@ -44,16 +44,7 @@ func TestSetFollowsTheMetaState(t *testing.T) {
 		}
 	}
 	first := request(t, "bank", "piggy", 1, "")
-	change(first, "writ cluster upgrade")
-	state.ActiveFormat = format.Apps
 	change(first, "")
-	functions, err := manifest.Parse([]byte(`{"app":"shop","protos":{"b.proto":"syntax = \"proto3\"; message M {}"},` +
-		`"kinds":[{"name":"order","state":"M","events":["M"],"sinks":[{"name":"pay","request":"M","settings":"{\"worker\":{}}"}]}]}`))
-	if err != nil {
-		t.Fatal(err)
-	}
-	tooNew, _ := apps.Stored(functions) // the request would be refused for another reason
-	change(&nodev1.DeployRequest{App: "shop", Change: &nodev1.DeployRequest_Version{Version: tooNew}}, "the function of sink pay needs format 6")
 
 	// The node lags. It must not call the kind unknown, whether or not it can catch up.
 	cutOff := entity.Errorf(entity.NotExecuted, "no leader")
@@ -95,21 +86,20 @@ func TestHugeManifestIsNotDecoded(t *testing.T) {
 	}
 }
 
-func TestLimitsFollowTheFormat(t *testing.T) {
+func TestLimitOfApps(t *testing.T) {
 	t.Parallel()
 	registry, _ := entity.NewRegistry() // no kinds are valid
 	set, state := apps.NewSet(apps.Builder{NewRegistry: entity.NewRegistry}, registry, nil), &nodev1.MetaState{Apps: map[string]*nodev1.App{}}
 	rules := apps.Rules{Builder: set.Builder, Check: func(*nodev1.MetaState, *entity.Registry) error { return nil }}
 	for _, c := range []struct {
-		format   uint32
 		deployed int
 		refusal  string
-	}{{format.ManyApps - 1, 31, ""}, {format.ManyApps - 1, 32, "writ cluster upgrade"}, {format.ManyApps, 499, ""}, {format.ManyApps, 500, "501 apps"}} {
+	}{{499, ""}, {500, "501 apps"}} {
 		for i := len(state.GetApps()); i < c.deployed; i++ {
 			name := fmt.Sprint("app", i)
 			state.Apps[name] = &nodev1.App{Current: request(t, name, name, 1, "").GetVersion()}
 		}
-		state.ActiveFormat, state.SchemaHistory = c.format, &nodev1.SchemaHistory{}
+		state.SchemaHistory = &nodev1.SchemaHistory{}
 		state.Version++
 		set.Sync(state)
 		err := rules.Change(proto.CloneOf(state), request(t, "new", "new", 1, ""))

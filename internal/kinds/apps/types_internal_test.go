@@ -64,16 +64,16 @@ func TestInputErrorsNameTheField(t *testing.T) {
 	}
 }
 
-// TestTypesWaitForTheFormat deploys one manifest before and after the format is raised. Deploys are judged by its
-// types from the start, but nodes use them only afterwards.
-func TestTypesWaitForTheFormat(t *testing.T) {
+// Formats before 7 have stored a manifest without using its types. Deploys are judged by them, and the next one
+// turns them on.
+func TestTypesOfAnOldDeploy(t *testing.T) {
 	check := func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	builder, state := Builder{NewRegistry: entity.NewRegistry}, &nodev1.MetaState{ActiveFormat: format.FieldTypes - 1}
+	builder, state := Builder{NewRegistry: entity.NewRegistry}, &nodev1.MetaState{ActiveFormat: format.Max}
 	rules := Rules{builder, func(*nodev1.MetaState, *entity.Registry) error { return nil }}
 	served, err := builder.Build()
 	check(err)
@@ -87,6 +87,7 @@ func TestTypesWaitForTheFormat(t *testing.T) {
 		current := state.GetApps()["a"].GetCurrent()
 		report, stored, err := v.Judge(schema.Cluster{History: schema.Load(state.GetSchemaHistory()), Format: state.GetActiveFormat()}, registry, current)
 		check(err)
+		stored.Typed = typed
 		if v.Replaces(current) && (len(report.Changes) == 0 || !report.Changes[0].Breaks) {
 			check(rules.Change(state, &nodev1.DeployRequest{App: "a", Change: &nodev1.DeployRequest_Version{Version: stored}, Replaces: current.GetHash(), MinWorkers: 1}))
 		}
@@ -96,8 +97,7 @@ func TestTypesWaitForTheFormat(t *testing.T) {
 			t.Fatalf("typed: %t, changes: %v", got, report.Changes)
 		}
 	}
-	deploy("x", "deploy it again", false)
+	deploy("x", "", false)
 	deploy("y", `loses the member "x"`, false)
-	state.ActiveFormat++
 	deploy("x", "[]", true)
 }

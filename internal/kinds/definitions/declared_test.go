@@ -4,15 +4,13 @@ import (
 	"slices"
 	"testing"
 
-	"writ/internal/base/format"
 	"writ/internal/kinds/definitions"
-	nodev1 "writ/proto/writ/node/v1"
 )
 
 func TestComplete(t *testing.T) {
 	t.Parallel()
 	const declared = `{"http":{"declined":[402],"headers":{"a":"1"}},"rate":5}`
-	d, state := definitions.Declarations{"bank": declared}, &nodev1.MetaState{ActiveFormat: format.Declarations}
+	d := definitions.Declarations{"bank": declared}
 	for _, tc := range []struct {
 		given, want string
 		changed     []string
@@ -22,15 +20,12 @@ func TestComplete(t *testing.T) {
 		{`{"http":{"headers":{"b":"2"}},"rate":null}`, `{"http":{"declined":[402],"headers":{"b":"2"}}}`, []string{"http.headers", "rate"}},
 		{`{"http":null,"nats":{"x":1}}`, `{"nats":{"x":1},"rate":5}`, []string{"http.declined", "http.headers", "nats.x"}},
 	} {
-		got := d.Complete(state, "bank", tc.given)
+		got := d.Complete("bank", tc.given)
 		if changed := definitions.Changed(declared, got); got != tc.want || !slices.Equal(changed, tc.changed) {
 			t.Errorf("%s: %s, changing %v", tc.given, got, changed)
 		}
 	}
-	if got := d.Complete(state, "bank", ""); got != "" {
+	if got := d.Complete("bank", ""); got != "" {
 		t.Errorf("no definition became %s", got)
-	}
-	if got := d.Complete(&nodev1.MetaState{ActiveFormat: format.Declarations - 1}, "bank", "{}"); got != "{}" {
-		t.Errorf("before the upgrade, a definition became %s", got)
 	}
 }

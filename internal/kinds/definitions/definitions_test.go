@@ -15,15 +15,6 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-func TestOlderFormatTakesNoDefinition(t *testing.T) {
-	t.Parallel()
-	s := &nodev1.MetaState{ActiveFormat: format.Edge - 1}
-	_, err := definitions.Change(s, nil, &nodev1.ChangeDefinitionsRequest{Class: nodev1.Definition_SINK, Set: map[string]string{"a": "{}"}})
-	if err == nil || !strings.Contains(err.Error(), "writ cluster upgrade") || len(s.GetSinks()) > 0 {
-		t.Errorf("%v, %v", err, s)
-	}
-}
-
 func TestSecrets(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -57,13 +48,22 @@ func TestSizeIsCheckedBeforeDecoding(t *testing.T) {
 	}
 }
 
-func TestLimitOfSinksFollowsTheFormat(t *testing.T) {
+func TestLimitOfSinks(t *testing.T) {
 	t.Parallel()
-	for active, limit := range map[uint32]int{format.ManyApps - 1: 100, format.ManyApps: 2000} {
-		s := &nodev1.MetaState{ActiveFormat: active}
-		at, over := definitions.CheckCount(s, nodev1.Definition_SINK, limit), definitions.CheckCount(s, nodev1.Definition_SINK, limit+1)
-		if at != nil || over == nil || strings.Contains(over.Error(), "writ cluster upgrade") != (active < format.ManyApps) {
-			t.Errorf("format %d: %v at the limit, and %v above it", active, at, over)
+	const limit = 2000
+	s := &nodev1.MetaState{}
+	if at, over := definitions.CheckCount(s, nodev1.Definition_SINK, limit), definitions.CheckCount(s, nodev1.Definition_SINK, limit+1); at != nil || over == nil {
+		t.Errorf("%v at the limit, and %v above it", at, over)
+	}
+}
+
+// A starting node sees the meta states of old formats, and a new cluster has none.
+func TestNewDefinitionNeverGetsOldDefaults(t *testing.T) {
+	t.Parallel()
+	for active := range format.Max + 1 {
+		s := &nodev1.MetaState{ActiveFormat: active, Sources: map[string]*nodev1.Definition{"old": {}}}
+		if definitions.Legacy(s, nodev1.Definition_SOURCE, "new") || !definitions.Legacy(s, nodev1.Definition_SOURCE, "old") {
+			t.Errorf("in format %d, the wrong source has the old defaults", active)
 		}
 	}
 }

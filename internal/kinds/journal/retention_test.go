@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"writ/actors/entity"
 	"writ/internal/kinds/journal"
 	journalv1 "writ/proto/writ/journal/v1"
@@ -31,7 +33,7 @@ func TestRetentionIgnoresTheWallClock(t *testing.T) {
 					c.SetTables(shop)
 					turn := &journal.Turn{
 						Keeper: keeper, Plan: keeper.Plan("shop"), Context: c, Limits: journal.Limits{Entries: 100},
-						LogTime: int64(elapsed), StoresLogTime: stored,
+						LogTime: int64(elapsed),
 					}
 					if appends {
 						sales.Append(c, &order{})
@@ -40,6 +42,9 @@ func TestRetentionIgnoresTheWallClock(t *testing.T) {
 						err = turn.Maintain(&sum{}, &journalv1.Maintenance{})
 					}
 					shop.commit(c)
+					if appends && !stored {
+						shop.dropLogTimes(t)
+					}
 					page, unread := journal.Reader(shop.First).Page(journal.Selection{Journal: "sales"})
 					if err != nil || unread != nil || page.First != first {
 						t.Fatalf("after %v the journal is %+v (%v, %v), want it to begin at %d", elapsed, page, err, unread, first)
@@ -59,5 +64,29 @@ func TestRetentionIgnoresTheWallClock(t *testing.T) {
 				step(64*day, wrong, false, 5)
 			})
 		}
+	}
+}
+
+// dropLogTimes leaves the entries of journals as format 4 has stored them.
+func (all tables) dropLogTimes(t *testing.T) {
+	t.Helper()
+	for _, stored := range all {
+		rewrite := func(m proto.Message, change func()) {
+			if stored.Type != string(proto.MessageName(m)) {
+				return
+			}
+			if err := proto.Unmarshal(stored.Data, m); err != nil {
+				t.Fatal(err)
+			}
+			change()
+			stored.Data, _ = proto.Marshal(m) // it has just been decoded
+		}
+		entry, header := &journalv1.Entry{}, &journalv1.Header{}
+		rewrite(entry, func() { entry.LogTime = 0 })
+		rewrite(header, func() {
+			if j := header.GetJournals()[0]; j.GetLast() == 1 {
+				j.OldestLogTime = 0
+			}
+		})
 	}
 }

@@ -49,8 +49,6 @@ type Peer struct {
 	Reports bool
 	// Leaving is set if it is stopping, and connects only for the calls that it has.
 	Leaving bool
-	// Typed is set if the worker's library reports the types of fields.
-	Typed bool
 	// MayKind reports whether the worker's token allows a kind.
 	MayKind func(kind string) bool
 	// Recheck authenticates the worker again, and returns a function that replaces MayKind. Recheck is called
@@ -131,7 +129,7 @@ type received struct {
 // buffered some of the connection's bytes.
 func (p *Pool) Serve(socket net.Conn, in io.Reader, peer Peer) {
 	c := &conn{
-		App: peer.App, Manifest: peer.Manifest, Name: peer.Name, typed: peer.Typed, Address: socket.RemoteAddr().String(), Since: time.Now(),
+		App: peer.App, Manifest: peer.Manifest, Name: peer.Name, Address: socket.RemoteAddr().String(), Since: time.Now(),
 		pool: p, socket: socket, wake: make(chan struct{}, 1), mayKind: peer.MayKind, functions: peer.Functions, takeovers: peer.Takeovers,
 		clients: line{window: firstWindow}, background: line{window: firstWindow}, transit: frameTrip,
 		due: time.Now().Add(workerproto.PingInterval + workerproto.AnswerTimeout),
@@ -178,7 +176,7 @@ func (p *Pool) add(c *conn) error {
 }
 
 func (c *conn) serves(app, manifest string) bool {
-	return c.App == app && c.pool.runs(&c.Worker, manifest) && !c.Leaving
+	return c.App == app && c.Manifest == manifest && !c.Leaving
 }
 
 func (c *conn) signal() { notify(c.wake) }

@@ -35,8 +35,6 @@ type Config struct {
 	Nodes func() []workerproto.Node
 	// Current returns the hash of an app's current manifest, or "". It may be nil.
 	Current func(app string) string
-	// Equivalent reports whether an earlier manifest has the same declarations as an app's version. It may be nil.
-	Equivalent func(app, manifest, earlier string) bool
 	// MaxBytes limits the memory of the tasks that wait for workers, and of the results that are being received.
 	// The large replies that wait for their commits have as much again.
 	MaxBytes int64
@@ -96,7 +94,6 @@ type Worker struct {
 	App, Manifest, Name, Address string
 	LibraryVersion               string
 	Since                        time.Time
-	typed                        bool // see Peer.Typed
 	// Leaving is set once the worker has asked to stop.
 	Leaving bool
 	// Waiting is the number of tasks (requests to run handlers) that the worker has not answered yet. Steps
@@ -144,13 +141,7 @@ func (p *Pool) Count(app, manifest string, kinds ...string) (n int) {
 
 // IsCurrent reports whether a worker runs the current version of its app.
 func (p *Pool) IsCurrent(w *Worker) bool {
-	return p.cfg.Current != nil && p.runs(w, p.cfg.Current(w.App))
-}
-
-// runs reports whether a worker can run a version of its app. A library that reports types must have that very
-// manifest, because the earlier hashes that it also offers stay the same when a type changes.
-func (p *Pool) runs(w *Worker, manifest string) bool {
-	return w.Manifest == manifest || (!w.typed && p.cfg.Equivalent != nil && p.cfg.Equivalent(w.App, manifest, w.Manifest))
+	return p.cfg.Current != nil && w.Manifest == p.cfg.Current(w.App)
 }
 
 // Failures returns the number of failures so far, by app and reason.

@@ -499,13 +499,3 @@ func TestAPreparedResultIsUsedOnlyOnTheStateThatItWasComputedFrom(t *testing.T) 
 		})
 	}
 }
-
-// A library that reports types offers the earlier hash even if its types have changed.
-func TestOnlyOldLibrariesRunAnEquivalentManifest(t *testing.T) {
-	p := NewPool(Config{Current: func(string) string { return "new" }, Equivalent: func(_, _, earlier string) bool { return earlier == "old" }})
-	for w, want := range map[Worker]bool{{Manifest: "old"}: true, {Manifest: "old", typed: true}: false, {Manifest: "other"}: false} {
-		if p.IsCurrent(&w) != want {
-			t.Errorf("%+v: want %t", w, want)
-		}
-	}
-}

@@ -141,7 +141,7 @@ func (p *Pool) RoomChanged() <-chan struct{} { return p.roomChanged }
 // The callers of the remaining methods hold the pool's mutex.
 
 func (c *conn) runsFunctionsOf(kind *Kind) bool {
-	return c.functions && c.App == kind.App && c.pool.runs(&c.Worker, kind.Manifest) && c.mayKind(kind.Name)
+	return c.functions && c.App == kind.App && c.Manifest == kind.Manifest && c.mayKind(kind.Name)
 }
 
 func (c *conn) takesCalls() bool { return !c.late && !c.Leaving && !c.isUnintroduced() }

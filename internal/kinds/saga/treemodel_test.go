@@ -10,7 +10,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/format"
 	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -62,7 +61,7 @@ type scenario struct {
 	scripts []string
 	roots   int
 	restore bool
-	// unreported means that children answer as they did before format.ChildReports.
+	// unreported means that children answer as they did before format 9.
 	unreported bool
 }
 
@@ -135,7 +134,7 @@ func (f *forest) identity() string {
 }
 
 func (f *forest) machine(i int) *Machine {
-	return &Machine{Saga: f.sagas[i], Now: 1, Format: format.Max, Held: IsHeld(f.sagas[i], &nodev1.Restore{Epoch: f.epoch, CutAt: 1})}
+	return &Machine{Saga: f.sagas[i], Now: 1, Held: IsHeld(f.sagas[i], &nodev1.Restore{Epoch: f.epoch, CutAt: 1})}
 }
 
 // modelClaims gives a saga the claims of its entity.

@@ -15,7 +15,7 @@ const CountSkipped = "the count was skipped"
 // Cluster holds what [Cluster.Judge] needs to know about a cluster.
 type Cluster struct {
 	History *History
-	// Format is the cluster's active format. It is 0 if the nodes are too old to have a history.
+	// Format is the cluster's active format.
 	Format uint32
 	// Contract holds the cluster's idempotency windows.
 	Contract *nodev1.Contract
@@ -31,8 +31,8 @@ type Cluster struct {
 	// why it could not. The function may be nil.
 	CheckValues func(descriptors []byte, kinds []string) (found *nodev1.BadValues, unchecked string, err error)
 	// OtherLibrary is set if only one of an app's two versions comes from a library that reports the types of
-	// fields. SameDeclarations is set if the two differ in nothing else.
-	OtherLibrary, SameDeclarations bool
+	// fields.
+	OtherLibrary bool
 
 	// ListedPerShard is the number of timers or waiting events that were read from a shard that has more. It
 	// is 0 if all were read.

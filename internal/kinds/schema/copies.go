@@ -151,7 +151,7 @@ func DifferingCopies(registry *entity.Registry) (changes []Change) {
 		}
 		if len(others) > 0 {
 			changes = append(changes, Change{Subject: string(name), Text: fmt.Sprintf(
-				"the copy of %s differs from %s; each app uses its own, but gRPC reflection and nodes before 0.11.0 use the first for all",
+				"the copy of %s differs from %s; each app uses its own, but gRPC reflection uses the first for all",
 				ProgramName(owner), strings.Join(others, ", and from "))})
 		}
 	}

@@ -46,9 +46,7 @@ func compareMessage(old, next protoreflect.MessageDescriptor) []Change {
 		default:
 			d.field(false, was, "is removed").
 				advise("its number stays reserved, handlers no longer see its stored values, and new commands that still have it are refused")
-			if !next.ReservedRanges().Has(was.Number()) {
-				d.last().needsReservation = fmt.Sprintf(`"reserved %d;"`, was.Number())
-			}
+			d.last().unreserved = !next.ReservedRanges().Has(was.Number())
 		}
 	}
 	for i := range next.Fields().Len() {
@@ -166,9 +164,7 @@ func compareEnum(old, next protoreflect.EnumDescriptor) []Change {
 			add(false, "is renamed to %s", numbered.Name()).which("gets its stored values").advise(ifReplaced)
 		default:
 			add(false, "is removed").advise("stored data keeps the number, so handlers must still expect it")
-			if !next.ReservedRanges().Has(was.Number()) {
-				d.last().needsReservation = fmt.Sprintf(`"reserved %d;"`, was.Number())
-			}
+			d.last().unreserved = !next.ReservedRanges().Has(was.Number())
 		}
 	}
 	for i := range next.Values().Len() {

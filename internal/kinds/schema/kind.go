@@ -203,7 +203,7 @@ func (k *kindDiff) entries(journal string) Amount {
 }
 
 // keyNames maps each command of a schema to the name under which its idempotency keys are stored, or to "" if
-// it stores none. If the schema has no options, because it comes from an older node, keyNames assumes that
+// it stores none. If the schema has no options, because it was recorded without them, keyNames assumes that
 // every public command stores keys under its own name.
 func keyNames(s *nodev1.KindSchema) map[string]string {
 	if s.GetOptions() != nil {

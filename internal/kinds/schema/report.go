@@ -54,8 +54,8 @@ type Change struct {
 	NameTaken bool `json:"-"`
 	// keepsValues is set for a breaking change that a node need not refuse.
 	keepsValues bool
-	// needsReservation is the statement that reserves a removed number in a proto file.
-	needsReservation string
+	// unreserved is set if the change removes a number without reserving it.
+	unreserved bool
 	// reserved is set if the change only takes a reserved number. It holds the [member] in both versions.
 	reserved [2]string
 	// restricts is the new version's field if that allows fewer values. The stored values then decide the verdict.
@@ -126,11 +126,11 @@ func (c Change) String() string {
 // ofJSON returns the change for a message that is stored only as JSON, in which numbers and encodings do not
 // matter.
 func (c Change) ofJSON() Change {
-	if c.Breaks || c.needsReservation != "" {
+	if c.Breaks || c.unreserved {
 		c.consequence = ""
 		c.advise("the answers of sinks are stored as JSON, so check only that the receiver's JSON still fits")
 	}
-	c.Breaks, c.needsReservation = false, ""
+	c.Breaks, c.unreserved = false, false
 	return c
 }
 

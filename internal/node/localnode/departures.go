@@ -106,7 +106,7 @@ func (n *Node) HoldForStop(ctx context.Context, node string) (*nodev1.OwnAttempt
 	if p == nil || n.Table.Map().Len() == 0 {
 		return nil, entity.Errorf(entity.NotExecuted, "node %s is starting", n.ID)
 	}
-	if p.Meta.State().GetNodes()[node] == nil { // version 0.10.0 does not name itself
+	if p.Meta.State().GetNodes()[node] == nil {
 		return n.OwnAttempts(), nil
 	}
 	n.departures.announce(node)

@@ -268,7 +268,7 @@ func (p *Parts) Report() *nodev1.ReportResponse {
 	speed := p.node.Slowness.Status()
 	report := &nodev1.ReportResponse{
 		Shards: shards, MetaLeader: p.Meta.Leader(), MetaVersion: p.Meta.State().GetVersion(), BrokenLinks: p.node.Mesh.Broken(),
-		Cores: uint32(system.CPUs()), Busy: speed.Busy,
+		Cores: uint32(system.CPUs()), Busy: speed.Busy, ActiveFormat: p.Host.ActiveFormat(),
 	}
 	if probed, err := p.Host.WriteProbe(); probed {
 		report.DiskWritable = new(err == nil)

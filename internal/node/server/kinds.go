@@ -27,13 +27,8 @@ func (s *Server) RecordKinds(ctx context.Context, req *nodev1.RecordKindsRequest
 // RecordKinds implements AdminService.
 func (a *admin) RecordKinds(ctx context.Context, req *nodev1.RecordKindsRequest) (*nodev1.RecordKindsResponse, error) {
 	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.RecordKinds, func(p *localnode.Parts) (*nodev1.RecordKindsResponse, error) {
-		res := &nodev1.RecordKindsResponse{}
-		err := p.Meta.Update(ctx, func(state *nodev1.MetaState) (err error) {
-			res.Incomplete, err = schemaguard.Apply(state, req, a.node.Registry)
-			return err
-		})
-		res.Version = p.Meta.State().GetVersion()
-		return res, err
+		err := p.Meta.Update(ctx, func(state *nodev1.MetaState) error { return schemaguard.Apply(state, req) })
+		return &nodev1.RecordKindsResponse{Version: p.Meta.State().GetVersion()}, err
 	})
 }
 

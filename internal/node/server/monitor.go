@@ -85,7 +85,7 @@ func (s monitorService) Application(ctx context.Context, req *nodev1.Application
 		}
 		report, err := s.node.Peers.OwnApplication(ctx, name, &nodev1.OwnApplicationRequest{ClusterId: s.node.ClusterID(), Request: req})
 		if err != nil {
-			return &nodev1.NodeApplication{Node: name, Error: "does not answer, or runs a version before 0.7.0"}
+			return &nodev1.NodeApplication{Node: name, Error: "does not answer"}
 		}
 		return report
 	})

@@ -382,7 +382,7 @@ func (c *client) advance(ctx context.Context) error {
 			return err
 		}
 	}
-	c.cut.Meta, c.cut.Format = meta, max(format.Backups, meta.GetActiveFormat())
+	c.cut.Meta, c.cut.Format = meta, max(format.Oldest, meta.GetActiveFormat())
 	return c.fetch(ctx, to)
 }
 

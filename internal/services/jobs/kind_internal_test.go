@@ -11,7 +11,6 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -175,7 +174,7 @@ func TestManyFailuresAreForgottenInSteps(t *testing.T) {
 
 	forget := &nodev1.ChangeJobRequest{Tenant: "t", Name: "done0", Action: nodev1.ChangeJobRequest_FORGET}
 	meta := func() *nodev1.MetaState { return &nodev1.MetaState{} }
-	service := New(Config{Meta: meta, Format: func() uint32 { return format.JobRetries }, Forward: func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+	service := New(Config{Meta: meta, Forward: func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 		reply, err := anypb.New(inOneStep(change(s.c, s.all, forget)))
 		return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Submit{Submit: &writv1.SubmitResponse{Reply: reply}}}, err
 	}})

@@ -11,13 +11,12 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
 
 func TestAStartingNodeDoesNotDenyThatAJobExists(t *testing.T) {
-	s := New(Config{Format: func() uint32 { return format.Base }, Meta: func() *nodev1.MetaState { return nil }})
+	s := New(Config{Meta: func() *nodev1.MetaState { return nil }})
 	_, err := s.Change(t.Context(), &nodev1.ChangeJobRequest{Tenant: "acme", Name: "fees", Action: nodev1.ChangeJobRequest_PAUSE})
 	if entity.ReasonOf(err) != entity.NotExecuted {
 		t.Errorf("got %v, want a refusal that can be retried", err)
@@ -42,7 +41,7 @@ func restoredWithJob(t *testing.T) (_ *Service, interrupt func()) {
 		packed, err := anypb.New(state)
 		return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Read{Read: &writv1.ReadResponse{State: packed}}}, err
 	}
-	service := New(Config{Format: func() uint32 { return format.Max }, Meta: func() *nodev1.MetaState { return meta }, Forward: answer})
+	service := New(Config{Meta: func() *nodev1.MetaState { return meta }, Forward: answer})
 	return service, func() {
 		mu.Lock()
 		defer mu.Unlock()

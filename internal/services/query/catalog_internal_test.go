@@ -4,7 +4,6 @@ import (
 	"log/slog"
 	"math"
 	"path/filepath"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -68,12 +67,13 @@ func TestLifeOfAnIndex(t *testing.T) {
 		var running sync.WaitGroup
 		t.Cleanup(func() { running.Wait(); _ = store.Close() })
 		leadership := &alone{Store: store}
-		leadership.format.Store(format.Catalog - 1)
+		leadership.format.Store(format.Base)
 		old, _ := proto.Marshal(&testingv1.Act{Text: "x"})
 		leadership.Propose(&recordv1.Record{Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{
 			Entity:    &recordv1.Ref{Tenant: "t", Kind: "memo", Id: "a"},
 			Mutations: []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: &recordv1.Payload{Type: "writ.testing.v1.Act", Data: old}}},
 		}}}, must)
+		leadership.format.Store(format.Max)
 		var deployed atomic.Value
 		deploy := func(index string, upgrade bool) *Service {
 			k := entity.NewKind[*testingv1.Told]("memo")
@@ -88,7 +88,7 @@ func TestLifeOfAnIndex(t *testing.T) {
 			registry, err := entity.NewRegistry(k)
 			must(err)
 			c := New(Config{
-				Registry: registry, ClusterID: func() string { return "c" }, Map: func() sharding.Map { return sharding.Unsplit(1) }, Format: leadership.format.Load, Logger: slog.New(slog.DiscardHandler),
+				Registry: registry, ClusterID: func() string { return "c" }, Map: func() sharding.Map { return sharding.Unsplit(1) }, Logger: slog.New(slog.DiscardHandler),
 				Replica: func(uint32) Replica {
 					if deployed.Load() != k {
 						return Replica{Store: store}
@@ -102,12 +102,6 @@ func TestLifeOfAnIndex(t *testing.T) {
 		}
 		c := deploy("text", true)
 		req := &writv1.ListRequest{Selection: &writv1.Selection{Kind: "memo", Index: "text", Value: new("x")}, States: true, Consistency: writv1.Consistency_STALE}
-		if _, err := c.List(t.Context(), "t", req); err == nil || !strings.Contains(err.Error(), "writ cluster upgrade") || store.Meta().GetIndex() != 1 {
-			t.Errorf("before the upgrade: %v, %v", err, store.Meta())
-		}
-		leadership.format.Store(format.Catalog)
-		c.Poke()
-		synctest.Wait()
 		deploy("text", false) // as in a rolling deployment: a leader that cannot read the state
 		deploy("", true)
 		<-time.After(keepRemoved - time.Second)

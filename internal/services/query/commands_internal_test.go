@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
 	"writ/internal/base/util/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -33,10 +32,6 @@ func (s *splitting) command(id, key string, at int64, reason string) {
 func TestSearchForCommands(t *testing.T) {
 	t.Parallel()
 	s := newSplitting(t, 2, 2*stepEntities+500) // they have no keys, so some steps find nothing
-	if _, err := s.FindCommands(t.Context(), &nodev1.FindCommandsRequest{Tenant: "t", Kind: "memo"}); err == nil || !strings.Contains(err.Error(), "cluster upgrade") {
-		t.Errorf("before the format is raised: %v", err)
-	}
-	s.cfg.Format = func() uint32 { return format.CommandSearch }
 	s.command("a", "k1", 10, "")
 	s.command("a", "k2", 20, "NO")
 	s.command("a", "\xff", 20, "")

@@ -33,9 +33,6 @@ func (s *Service) groups(ctx context.Context, tenant string, req *nodev1.SearchG
 	}
 	parts, err := shardwalk.All(ctx, shards, func(ctx context.Context, shard uint32) (*nodev1.GroupsPart, error) {
 		res, err := s.ask(ctx, &nodev1.SearchRequest{Shard: shard, Tenant: tenant, Leader: true, Call: &nodev1.SearchRequest_Groups{Groups: req}})
-		if err == nil && res.GetGroups() == nil {
-			err = entity.Errorf(entity.Invalid, "the leader of shard %d runs an older version: finish the upgrade", shard)
-		}
 		return res.GetGroups(), err
 	})
 	all := &nodev1.GroupsPart{}

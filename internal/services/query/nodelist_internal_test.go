@@ -11,7 +11,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	testingv1 "writ/proto/writ/testing/v1"
@@ -28,7 +27,6 @@ func (s *splitting) writeIndexed(id, value string, padding int) {
 
 // spread puts the shards on a number of nodes. With 0, each shard is asked by itself.
 func (s *splitting) spread(nodes uint32) {
-	s.cfg.Format = func() uint32 { return format.NodeLists }
 	s.cfg.Group = nil
 	if nodes > 0 {
 		s.cfg.Group = func(shard uint32, _ bool) string { return fmt.Sprint(shard % nodes) }

@@ -56,7 +56,7 @@ func newSplitting(t *testing.T, initial uint32, entities int) *splitting {
 	registry, err := entity.NewRegistry(k)
 	s.must(err)
 	s.Service = New(Config{
-		Registry: registry, ClusterID: func() string { return "c" }, Format: func() uint32 { return format.Splits }, Logger: slog.New(slog.DiscardHandler),
+		Registry: registry, ClusterID: func() string { return "c" }, Logger: slog.New(slog.DiscardHandler),
 		Map:     func() sharding.Map { return sharding.Unsplit(initial) },
 		Sealed:  func(shard uint32) bool { return s.leader(shard).Seal() != nil },
 		Replica: func(shard uint32) Replica { return Replica{Store: s.leader(shard).Store, Leadership: s.leader(shard)} },
@@ -81,7 +81,7 @@ func (s *splitting) must(err error) {
 func (s *splitting) add(shard uint32, store *persistence.Store) {
 	s.t.Cleanup(func() { _ = store.Close() })
 	leader := &alone{Store: store}
-	leader.format.Store(format.Splits)
+	leader.format.Store(format.Max)
 	s.stores.Store(shard, leader)
 }
 
@@ -300,7 +300,6 @@ func TestStreamOfTenants(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSplitting(t, 1, 0)
-		s.cfg.Format = func() uint32 { return format.TenantStreams }
 		stored := map[entity.Ref]uint64{}
 		commit := func(ref entity.Ref, mutations ...*recordv1.Mutation) {
 			s.leader(s.now.Locate(ref)).Propose(&recordv1.Record{Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{

@@ -42,7 +42,7 @@ func (s *Service) CountStored(ctx context.Context, req *nodev1.CountStoredReques
 		all.add(part)
 	}
 	if req.GetKind() == "" && !req.GetOwnKinds() {
-		// Before a rollback, "writ check" of 0.5.0 would report each new field of Writ's own messages as removed.
+		// Before a rollback, "writ check" would report each new field of Writ's own messages as removed.
 		maps.DeleteFunc(all, ownKind)
 	}
 	return &nodev1.CountStoredResponse{Kinds: all}, err
@@ -64,10 +64,6 @@ func (s *Service) countShard(ctx context.Context, shard uint32, req *nodev1.Coun
 		res, err := s.ask(ctx, &nodev1.SearchRequest{Shard: shard, Leader: true, Call: step})
 		if err != nil {
 			return nil, err
-		}
-		if res.GetStored() == nil {
-			return nil, entity.Errorf(entity.Invalid,
-				"the leader of shard %d runs an older version, which cannot count stored data by type: finish the upgrade", shard)
 		}
 		found.add(res.GetStored().GetKinds())
 		at = res.GetStored().GetNext()

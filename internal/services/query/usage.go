@@ -31,9 +31,6 @@ func (s *Service) usageOf(ctx context.Context, shard uint32) (map[string]*nodev1
 		if err != nil {
 			return nil, err
 		}
-		if res.GetUsage() == nil {
-			return nil, entity.Errorf(entity.Invalid, "a replica of shard %d runs an older version, which cannot report storage by tenant: finish the upgrade, or ask for the load only", shard)
-		}
 		addStorage(found, res.GetUsage().GetTenants())
 		at = res.GetUsage().GetNext()
 	}

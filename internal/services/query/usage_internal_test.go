@@ -34,7 +34,7 @@ func TestUsageCountsEverythingOnce(t *testing.T) {
 	must(err)
 	defer func() { _ = store.Close() }()
 	leadership := &alone{Store: store}
-	leadership.format.Store(format.Catalog)
+	leadership.format.Store(format.Max)
 	value, want := &recordv1.Payload{Type: "t", Data: []byte("123")}, map[string]*nodev1.TenantStorage{}
 	var withTables uint64
 	put := func(tenant, kind, id string, entries int, deleted bool) {
@@ -65,7 +65,7 @@ func TestUsageCountsEverythingOnce(t *testing.T) {
 	must(err)
 	service := New(Config{
 		Registry:  registry,
-		ClusterID: func() string { return "c" }, Map: func() sharding.Map { return sharding.Unsplit(1) }, Format: leadership.format.Load, Logger: slog.New(slog.DiscardHandler),
+		ClusterID: func() string { return "c" }, Map: func() sharding.Map { return sharding.Unsplit(1) }, Logger: slog.New(slog.DiscardHandler),
 		Replica: func(uint32) Replica { return Replica{Store: store, Leadership: leadership} },
 		Route: func(ctx context.Context, req *nodev1.SearchRequest, local Search) (*nodev1.SearchResponse, error) {
 			pieces++
@@ -87,7 +87,7 @@ func TestUsageCountsEverythingOnce(t *testing.T) {
 		t.Errorf("by type, in %d pieces: %v, %v; want %v", pieces, stored, err, wantStored)
 	}
 
-	// "writ check" of 0.5.0 compares the messages of all kinds that it gets.
+	// "writ check" compares the messages of all kinds that it gets.
 	value = &recordv1.Payload{Type: "writ.sink.v1.Ledger", Data: []byte("\x78\x01")}
 	put("many", "vendor", "x", 0, false)
 	for _, own := range []bool{false, true} {

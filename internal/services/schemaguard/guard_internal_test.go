@@ -43,8 +43,7 @@ func startAs(t *testing.T, node string, state *nodev1.MetaState, acceptAll bool,
 		Count: func(context.Context, string) (*nodev1.KindStorage, error) { return nil, nil },
 		State: func() (*nodev1.MetaState, bool) { return proto.CloneOf(state), true },
 		Store: func(_ context.Context, req *nodev1.RecordKindsRequest) (*nodev1.RecordKindsResponse, error) {
-			_, err := Apply(state, req, registry)
-			return nil, err
+			return nil, Apply(state, req)
 		},
 	})
 	if err != nil {
@@ -59,9 +58,9 @@ func startAs(t *testing.T, node string, state *nodev1.MetaState, acceptAll bool,
 func TestLastingFailureIsLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
-		g := start(t, newState(format.SchemaHistory), false, sum())
+		g := start(t, newState(format.Max), false, sum())
 		g.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
-		g.cfg.State = func() (*nodev1.MetaState, bool) { return newState(format.SchemaHistory), true }
+		g.cfg.State = func() (*nodev1.MetaState, bool) { return newState(format.Max), true }
 		g.cfg.Store = func(context.Context, *nodev1.RecordKindsRequest) (*nodev1.RecordKindsResponse, error) {
 			return nil, context.DeadlineExceeded
 		}
@@ -94,27 +93,6 @@ func withFields(t *testing.T, fields string) entity.Definer {
 	return app.Kinds(nil)[0]
 }
 
-func TestCompiledJSONFieldWaitsForTheFormat(t *testing.T) {
-	kind := withFields(t, "string data = 1 [(writ.schema.v1.field).type = JSON];")
-	synctest.Test(t, func(t *testing.T) {
-		for _, active := range []uint32{format.KindRecords - 1, format.JSONFields - 1} {
-			state := newState(active)
-			g := start(t, state, true, kind)
-			if g.Admitted() || !strings.Contains(g.Reason(), "the JSON field a.M.data") || !proto.Equal(state, newState(active)) {
-				t.Errorf("format %d: reason %q, state %v", active, g.Reason(), state)
-			}
-			state.ActiveFormat = format.JSONFields
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			g.Run(ctx)
-			cancel()
-			if !g.Admitted() {
-				t.Errorf("after the upgrade: %s", g.Reason())
-			}
-		}
-	})
-}
-
-// The history must not depend on the format in which a version was deployed.
 func TestDeploysAndRollbacks(t *testing.T) {
 	t.Parallel()
 	type step struct {
@@ -143,33 +121,19 @@ func TestDeploysAndRollbacks(t *testing.T) {
 			with("enum E { NONE = 0; VIP = 1; } E e = 1; int64 debt = 2;", ""),
 		},
 	} {
-		for upgradeAt := range len(steps) + 1 {
-			synctest.Test(t, func(t *testing.T) {
-				state := newState(format.KindRecords)
-				for i, s := range steps {
-					if i == upgradeAt {
-						state.ActiveFormat = format.SchemaHistory
-					}
-					g := start(t, state, s.accept, s.kind)
-					if admitted := s.reason == ""; g.Admitted() != admitted || (g.Check("k") == nil) != admitted || g.Check("other") != nil || !strings.Contains(g.Reason(), s.reason) {
-						t.Fatalf("%s, upgrade at %d, step %d: admitted is %v: %s", name, upgradeAt, i, g.Admitted(), g.Reason())
-					}
-					if _, err := g.Accept(t.Context(), &nodev1.AcceptKindsRequest{Changes: []string{"another"}}); (err == nil) != (s.reason == "") {
-						t.Errorf("accepting a change that the operator has not seen: %v", err)
-					}
-					if i < upgradeAt && state.GetSchemaHistory() != nil {
-						t.Fatal("format 5 has a history")
-					}
+		synctest.Test(t, func(t *testing.T) {
+			state := newState(format.Max)
+			for i, s := range steps {
+				g := start(t, state, s.accept, s.kind)
+				if admitted := s.reason == ""; g.Admitted() != admitted || (g.Check("k") == nil) != admitted || g.Check("other") != nil || !strings.Contains(g.Reason(), s.reason) {
+					t.Fatalf("%s, step %d: admitted is %v: %s", name, i, g.Admitted(), g.Reason())
 				}
-			})
-		}
+				if _, err := g.Accept(t.Context(), &nodev1.AcceptKindsRequest{Changes: []string{"another"}}); (err == nil) != (s.reason == "") {
+					t.Errorf("accepting a change that the operator has not seen: %v", err)
+				}
+			}
+		})
 	}
-	synctest.Test(t, func(t *testing.T) {
-		old := newState(format.KindRecords - 1)
-		if !start(t, old, false, sum()).Admitted() || !start(t, old, false, told()).Admitted() || old.GetKindRecords() != nil {
-			t.Error("an older format must admit every node, and record nothing")
-		}
-	})
 }
 
 // A node that restarts with the old binary during a deploy must not drop what the new one writes.
@@ -179,7 +143,7 @@ func TestRemovedFieldIsDroppedOnceNoNodeHasIt(t *testing.T) {
 	old, next := withFields(t, fmt.Sprintf(enum, "")), withFields(t, fmt.Sprintf(enum, "VIP = 1;")+"int64 debt = 2;")
 	for _, data := range []string{"\x08\x01", "\x10\x07"} { // the new value, and the new field
 		synctest.Test(t, func(t *testing.T) {
-			state := newState(format.SchemaHistory)
+			state := newState(format.Max)
 			for i, step := range []struct {
 				node    string
 				kind    entity.Definer
@@ -229,33 +193,13 @@ func TestOnlyTheEmittersEnumValueMakesAMessageWait(t *testing.T) {
 	}
 }
 
-func TestRecordsAreBounded(t *testing.T) {
+func TestHistoryIsBounded(t *testing.T) {
 	t.Parallel()
-	registry, err := entity.NewRegistry(sum())
-	if err != nil {
-		t.Fatal(err)
-	}
-	state := newState(format.KindRecords)
-	store := func(kind string, fingerprint uint64, size int) ([]string, error) {
-		record := &nodev1.KindRecord{Fingerprint: fingerprint, Descriptors: make([]byte, size)}
-		return Apply(state, &nodev1.RecordKindsRequest{Records: map[string]*nodev1.KindRecord{kind: record}}, registry)
-	}
-	if incomplete, err := store("k", 1, maxRecordBytes); err != nil || len(incomplete) != 1 {
-		t.Errorf("a record above the limit: %v, %v", incomplete, err)
-	}
-	if _, err := store("k", 2, 1); err == nil {
-		t.Error("a record was replaced that the node had not compared")
-	}
-	for i := range 20 {
-		if _, err := store(fmt.Sprint("removed", i), 1, maxRecordBytes/4); err != nil || proto.Size(state) > maxRecordBytes || state.GetKindRecords()["k"] == nil {
-			t.Fatalf("%d bytes in %d records: %v", proto.Size(state), len(state.GetKindRecords()), err)
-		}
-	}
-	state = newState(format.SchemaHistory)
+	state := newState(format.Max)
 	for i := range 8 {
 		kinds := map[string]*nodev1.KindHistory{fmt.Sprint(i): {Stored: []string{strings.Repeat("m", schema.MaxBytes/4)}}}
 		req := &nodev1.RecordKindsRequest{Node: "n1", Revision: uint64(i), Version: &nodev1.ProgramHistory{Fingerprint: uint64(i + 1), Kinds: kinds}}
-		if _, err := Apply(state, req, registry); err != nil || proto.Size(state.GetSchemaHistory()) > schema.MaxBytes || state.GetSchemaHistory().GetIncomplete() != (i >= 3) {
+		if err := Apply(state, req); err != nil || proto.Size(state.GetSchemaHistory()) > schema.MaxBytes || state.GetSchemaHistory().GetIncomplete() != (i >= 3) {
 			t.Fatalf("version %d: %d bytes, %v", i, proto.Size(state), err)
 		}
 	}

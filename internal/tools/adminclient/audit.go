@@ -140,11 +140,7 @@ func AuditWithProgress(
 	if err != nil {
 		return nil, err
 	}
-	// The sinks' calls were counted before and after the shards were audited. The two counts are comparable
-	// only if no entity was purged in between.
-	if calls.GetPurged() == callsBefore.GetPurged() {
-		r.compareSinks(callsBefore, calls, marks, skips)
-	}
+	r.compareSinks(callsBefore, calls, marks, skips)
 	r.addTotals(totals)
 	r.conclude()
 	return r, nil

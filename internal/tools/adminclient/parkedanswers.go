@@ -44,7 +44,7 @@ func (a ParkedAnswer) CallLane() Lane {
 	return Lane{Info: &nodev1.LaneInfo{Source: a.Lane.Info.GetDestination(), Destination: a.Lane.Info.GetSource()}}
 }
 
-// Correct delivers the answer with another reply. It needs format 8.
+// Correct delivers the answer with another reply.
 func (a ParkedAnswer) Correct(ctx context.Context, admin nodev1.AdminServiceClient, reply []byte, dryRun bool) error {
 	_, err := admin.ChangeLane(ctx, &nodev1.ChangeLaneRequest{
 		Lane: a.Lane.name(), Verb: nodev1.ChangeLaneRequest_REPLAY, Sequence: a.GetLaneSequence(), Reply: reply, DryRun: dryRun,

@@ -21,8 +21,6 @@ func CheckValues(ctx context.Context, cluster *adminclient.Cluster, descriptors 
 			return tenants.CountStored(ctx, &nodev1.CountStoredRequest{Kind: kind, Descriptors: descriptors})
 		})
 		switch st := status.Convert(err); {
-		case err == nil && res.GetBadValues() == nil:
-			return found, "the nodes run a version before 0.6.0", nil
 		case denied(err):
 			return found, `the token needs the permission "deploy" or "view"`, nil
 		case adminclient.ReasonOf(st) == string(entity.Invalid):

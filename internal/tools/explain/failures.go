@@ -7,8 +7,6 @@ import (
 	"strings"
 	"sync"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"writ/internal/base/util/plural"
@@ -68,7 +66,7 @@ func (e *Explanation) AddFailures(ctx context.Context, ask AskFailures) {
 	asking.Wait()
 	var missing []string
 	for i, part := range parts {
-		if errs[i] != nil && status.Code(errs[i]) != codes.Unimplemented {
+		if errs[i] != nil {
 			e.findings = append(e.findings, newFinding("The failures of user code cannot be read: %s.", adminclient.Plain(errs[i].Error())))
 			return
 		}

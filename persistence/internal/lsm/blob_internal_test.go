@@ -11,6 +11,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/persistence/internal/extent"
 	"writ/persistence/internal/layout"
 	recordv1 "writ/proto/writ/record/v1"
@@ -58,13 +59,13 @@ func (m *model) storedBytes() int64 {
 
 func TestLargeValuesAreCompressedFromTheirFormatOn(t *testing.T) {
 	t.Parallel()
-	for _, f := range []uint32{format.Runs, format.CompressedBlobs} {
+	for _, f := range []uint32{former.Runs, former.CompressedBlobs} {
 		for _, size := range []int64{20_000, compressedSection, compressedSection + 1, 3<<20 + 7} {
 			m := fullSized(t, f)
 			value := append(m.noise(int(size/20)), bytes.Repeat([]byte("order line "), int(size))...)[:size]
 			m.flush(map[string][]byte{name(1): value})
 			m.reopen()
-			if stored := m.storedBytes(); (stored < size/5) != (f == format.CompressedBlobs) {
+			if stored := m.storedBytes(); (stored < size/5) != (f == former.CompressedBlobs) {
 				t.Errorf("format %d stores %d bytes in %d", f, size, stored)
 			}
 			r := m.file.NewReader()
@@ -84,7 +85,7 @@ func TestCompressibleDataHidesNoDeletedData(t *testing.T) {
 	const small, large = 10_000, 40_000
 	for _, kept := range []int{small, large} {
 		for _, removed := range []int{small, large} {
-			m := fullSized(t, format.CompressedBlobs)
+			m := fullSized(t, former.CompressedBlobs)
 			m.fill(1, 200, func() []byte { return make([]byte, kept) })
 			want := m.storedBytes()
 			m.fill(2, 5, func() []byte { return m.noise(removed) })

@@ -16,7 +16,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/internal/base/platform/system"
 	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/codec"
@@ -69,7 +69,7 @@ func TestTreesAgreeWithAMap(t *testing.T) {
 			m := newModel(t, seed)
 			for i := range 400 {
 				if i == 100 {
-					m.format = format.CompressedBlobs
+					m.format = former.CompressedBlobs
 				}
 				m.step()
 				m.compare(m.file.NewReader(), m.want)

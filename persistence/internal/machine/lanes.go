@@ -1,7 +1,7 @@
 package machine
 
 import (
-	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/logentry"
 	recordv1 "writ/proto/writ/record/v1"
@@ -72,7 +72,7 @@ func (sm *Machine) changeLane(u *logentry.LaneUpdate, key string, lane *codec.La
 
 func (sm *Machine) park(lane *codec.Lane, code recordv1.Park_Code, reason []byte) {
 	lane.Status, lane.Reason = recordv1.Lane_PARKED, reason
-	if sm.Header.Format >= format.ReasonCodes {
+	if sm.Header.Format >= former.ReasonCodes {
 		lane.ParkCode = code
 	}
 }

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"slices"
 
-	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/logentry"
 	"writ/persistence/internal/shardfile"
@@ -178,7 +178,7 @@ func (n *Needs) addIdleLane(idle logentry.IdleLane, f uint32) {
 	n.add(Need{bucket: codec.LanesBucket}, n.lane(idle.Source, idle.Destination))
 	n.purgePair(codec.AppendName(n.name(codec.PurgeLane, idle.Source), idle.Destination))
 	n.purgePair(codec.AppendPart(n.name(codec.PurgeRetired, idle.Source), ""))
-	if f < format.QuietLanes {
+	if f < former.QuietLanes {
 		n.add(Need{bucket: codec.StateBucket}, codec.AppendPart(n.name("", idle.Source), ""))
 	}
 }

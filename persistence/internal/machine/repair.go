@@ -2,7 +2,7 @@ package machine
 
 import (
 	"writ/actors/entity"
-	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
@@ -24,7 +24,7 @@ func (sm *Machine) Edit(v *shardfile.View) Editor {
 func (e Editor) RaiseLane(source, destination entity.Ref, applied uint64) error {
 	sm, key := e.sm, codec.LaneKey(source, destination)
 	old, lane := sm.lane(key)
-	if !old.Exists() && sm.Header.Format >= format.IdleLanes {
+	if !old.Exists() && sm.Header.Format >= former.IdleLanes {
 		lane.Base = min(sm.view.LaneFloor(codec.StateKey(source)), applied-1)
 		lane.Numbered, lane.Acked = lane.Base, lane.Base
 	}

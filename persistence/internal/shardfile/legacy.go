@@ -5,7 +5,7 @@ import (
 	"math"
 	"os"
 
-	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/internal/base/platform/system"
 	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/layout"
@@ -21,9 +21,9 @@ import (
 // a plain one until then.
 func (f *File) layoutFor(shardFormat uint32) (_ layout.Layout, isPlain bool) {
 	switch {
-	case shardFormat >= format.Runs:
+	case shardFormat >= former.Runs:
 		return f.newRuns(), false
-	case shardFormat >= format.Blocks:
+	case shardFormat >= former.Blocks:
 		return packed.New(f.db, f.packedOptions()), false
 	}
 	return f.content, true
@@ -38,9 +38,9 @@ func (f *File) packedOptions() packed.Options {
 func (f *File) Outdated(shardFormat uint32) bool {
 	switch f.content.(type) {
 	case *plain.File:
-		return !f.empty && shardFormat >= format.Blocks
+		return !f.empty && shardFormat >= former.Blocks
 	case *packed.File:
-		return shardFormat >= format.Runs
+		return shardFormat >= former.Runs
 	}
 	return false
 }

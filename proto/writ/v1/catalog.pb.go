@@ -565,8 +565,7 @@ type ShowRequest struct {
 	Consistency Consistency            `protobuf:"varint,2,opt,name=consistency,proto3,enum=writ.v1.Consistency" json:"consistency,omitempty"`
 	// The length of each list: 20 if 0, and never more than 1,000.
 	Limit uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
-	// Also return the entries of this table, from the key table_from on. It needs
-	// the permission view, and format 4.
+	// Also return the entries of this table, from the key table_from on. It needs the permission view.
 	Table         string `protobuf:"bytes,90,opt,name=table,proto3" json:"table,omitempty"`
 	TableFrom     []byte `protobuf:"bytes,91,opt,name=table_from,json=tableFrom,proto3" json:"table_from,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -791,9 +790,8 @@ type WatchRequest struct {
 	Cursor string `protobuf:"bytes,3,opt,name=cursor,proto3" json:"cursor,omitempty"`
 	// Without a cursor: start with all existing entities, including deleted ones.
 	Existing bool `protobuf:"varint,4,opt,name=existing,proto3" json:"existing,omitempty"`
-	// Follow the kind in every tenant that the token may read, including future
-	// ones. It needs format 8, and id must be empty. If the token's tenants
-	// change, the cursor is refused as EXPIRED.
+	// Follow the kind in every tenant that the token may read, including future ones. The id must be empty. If the
+	// token's tenants change, the cursor is refused as EXPIRED.
 	AllTenants    bool `protobuf:"varint,5,opt,name=all_tenants,json=allTenants,proto3" json:"all_tenants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

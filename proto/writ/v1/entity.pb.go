@@ -346,7 +346,7 @@ type SubmitResponse struct {
 	Rejection *status.Status `protobuf:"bytes,6,opt,name=rejection,proto3" json:"rejection,omitempty"`
 	// Only on a shared stream, in place of an outcome.
 	Notice *StreamNotice `protobuf:"bytes,7,opt,name=notice,proto3" json:"notice,omitempty"`
-	// The tenant in which the command has this outcome. Nodes before version 0.13.0 leave it empty.
+	// The tenant in which the command has this outcome.
 	Tenant string `protobuf:"bytes,8,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// Set with replayed if the payload could not be compared with the first one: no version of the command reads it, and
 	// the command's schema may have changed since its key was accepted.

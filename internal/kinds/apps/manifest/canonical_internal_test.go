@@ -3,10 +3,14 @@ package manifest
 import (
 	"fmt"
 	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	appv1 "writ/proto/writ/app/v1"
 )
 
 func TestOrderIsNoDifference(t *testing.T) {
-	parse := func(a, b, oldest, older string) *App {
+	parse := func(a, b, oldest, older string) *appv1.Manifest {
 		t.Helper()
 		app, err := Parse(fmt.Appendf(nil, `{"app": "p", "protos": {"p.proto": "syntax = 'proto3'; message %s {} message %s {}"},
 			"kinds": [{"name": "k", "state": "A", "events": ["%[1]s", "%[2]s"],
@@ -16,13 +20,14 @@ func TestOrderIsNoDifference(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return app
+		canonicalize(app.Manifest)
+		return app.Manifest
 	}
 	first := parse("A", "B", "p.X", "p.Y")
-	if !parse("B", "A", "p.X", "p.Y").Restates(first) {
+	if !proto.Equal(parse("B", "A", "p.X", "p.Y"), first) {
 		t.Error("the order of declarations and settings counts")
 	}
-	if parse("A", "B", "p.Y", "p.X").Restates(first) {
+	if proto.Equal(parse("A", "B", "p.Y", "p.X"), first) {
 		t.Error("the order of former names does not count")
 	}
 }

@@ -21,31 +21,6 @@ import (
 // manifest includes the proto file of each message that the kinds use, and of each extra message that is
 // passed in. It does not depend on the order of the declarations.
 func Describe(app string, kinds []entity.Definer, emitsTo []string, messages ...proto.Message) ([]byte, error) {
-	return describe(app, kinds, emitsTo, messages, canonical)
-}
-
-// FormerHashes returns the hashes that versions 0.5.0 and 0.4.0 gave the manifest of the same code.
-func FormerHashes(app string, kinds []entity.Definer, emitsTo []string, messages ...proto.Message) (hashes []string, _ error) {
-	for _, o := range []order{sortedLists, asDeclared} {
-		line, err := describe(app, kinds, emitsTo, messages, o)
-		if err != nil {
-			return nil, err
-		}
-		hashes = append(hashes, Hash(line))
-	}
-	return slices.Compact(hashes), nil
-}
-
-// order says how much of a manifest is sorted.
-type order int
-
-const (
-	asDeclared  order = iota // version 0.4.0
-	sortedLists              // version 0.5.0
-	canonical
-)
-
-func describe(app string, kinds []entity.Definer, emitsTo []string, messages []proto.Message, o order) ([]byte, error) {
 	if _, err := entity.NewRegistry(kinds...); err != nil {
 		return nil, err
 	}
@@ -69,17 +44,13 @@ func describe(app string, kinds []entity.Definer, emitsTo []string, messages []p
 	for _, message := range messages {
 		files = append(files, message.ProtoReflect().Descriptor().ParentFile())
 	}
-	if o >= sortedLists {
-		sortDeclarations(m)
-		slices.SortFunc(files, func(a, b protoreflect.FileDescriptor) int { return cmp.Compare(a.Path(), b.Path()) })
-	}
+	sortDeclarations(m)
+	slices.SortFunc(files, func(a, b protoreflect.FileDescriptor) int { return cmp.Compare(a.Path(), b.Path()) })
 	var err error
 	if m.Descriptors, err = encodeFiles(files); errors.Join(append(errs, err)...) != nil {
 		return nil, errors.Join(append(errs, err)...)
 	}
-	if o == canonical {
-		canonicalize(m)
-	}
+	canonicalize(m)
 	text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(m)
 	if err != nil {
 		return nil, err

@@ -14,13 +14,13 @@ import (
 )
 
 // conditional matches a comment such as /*writ import "x.proto"; */, whose content is compiled. The libraries write
-// the options of writ.schema.v1 in such comments, so that version 0.5.0 can still deploy their manifests.
+// the options of writ.schema.v1 in such comments. That must not change, because it is part of the hashes
+// of deployed manifests.
 var conditional = regexp.MustCompile(`/\*writ ([^*]*)\*/`)
 
 const optionsPath = "writ/schema/v1/options.proto"
 
-// dropOptionsImport removes the import of the options, which version 0.5.0 could not resolve. The options
-// themselves stay, and it ignores them.
+// dropOptionsImport removes the import of the options, which deployed manifests lack. The options themselves stay.
 func dropOptionsImport(file *descriptorpb.FileDescriptorProto) {
 	at := slices.Index(file.GetDependency(), optionsPath)
 	if at < 0 {
@@ -50,29 +50,11 @@ func (a *App) HasGivenFields() bool {
 	return slices.ContainsFunc(fieldtype.Declared(a.descriptors()...), func(f protoreflect.FieldDescriptor) bool { return fieldtype.Of(f).GetGiven() })
 }
 
-// JSONField returns the name of one of the app's JSON fields, or "".
-func (a *App) JSONField() protoreflect.FullName { return fieldtype.FirstJSON(a.descriptors()...) }
-
 // LibraryDeclaresTypes reports whether the manifest comes from a library that derives those options from the code.
 func (a *App) LibraryDeclaresTypes() bool {
 	return slices.ContainsFunc(a.descriptors(), func(d protoreflect.MessageDescriptor) bool {
 		return proto.HasExtension(d.ParentFile().Options(), schemav1.E_DeclaresTypes)
 	})
-}
-
-// Restates reports whether the manifest may come from the same code as an earlier one. It then differs only in its
-// order, and in the types that the earlier library did not report.
-func (a *App) Restates(earlier *App) bool {
-	is, was := proto.CloneOf(a.Manifest), proto.CloneOf(earlier.Manifest)
-	renames := slices.ContainsFunc(fieldtype.Declared(a.descriptors()...), func(f protoreflect.FieldDescriptor) bool {
-		return slices.ContainsFunc(fieldtype.Of(f).GetMembers(), func(m *schemav1.Member) bool { return len(m.GetFormerNames()) > 0 })
-	})
-	if a.LibraryDeclaresTypes() && !earlier.LibraryDeclaresTypes() && !renames {
-		is = WithoutTypes(is)
-	}
-	canonicalize(is)
-	canonicalize(was)
-	return proto.Equal(is, was)
 }
 
 // WithoutTypes returns a copy of a stored manifest without the options of writ.schema.v1.

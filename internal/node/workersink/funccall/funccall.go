@@ -50,10 +50,8 @@ func Outcome(r *workerproto.Result, reply []byte) (result connectors.Result) {
 		result = connectors.Refused.Because("the function rejected it: %s %s", r.Reject.Reason, r.Reject.Message)
 		result.Answer = &connectors.Answer{Status: http.StatusPaymentRequired, Headers: remote.RejectionHeaders(r.Reject)}
 	case r.Reply != nil:
-		// A library before 0.8.0 cuts a reply without saying so, and sends no size.
-		cut := r.ReplySize > len(reply) || (r.ReplySize == 0 && len(reply) == workerproto.MaxReply)
 		result = connectors.Result{Outcome: connectors.Taken, Answer: &connectors.Answer{
-			Status: http.StatusOK, Headers: remote.ReplyHeaders(), Body: reply, Cut: cut, Size: r.ReplySize,
+			Status: http.StatusOK, Headers: remote.ReplyHeaders(), Body: reply, Cut: r.ReplySize > len(reply), Size: r.ReplySize,
 		}}
 	default:
 		return connectors.Unknown.Because("the function's result has none of reply, reject, not_yet and error")

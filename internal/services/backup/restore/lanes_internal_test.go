@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/internal/base/util/protoref"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
@@ -55,7 +55,7 @@ func storeWith(t *testing.T, shard uint32, records []*recordv1.Record) persisten
 	t.Cleanup(func() { _ = store.Close() })
 	for i, record := range records {
 		record.Epoch, record.Term = 1, 1
-		entry, err := proto.Marshal(&recordv1.Entry{Format: format.IdleLanes, LogTime: int64(i + 1), Records: []*recordv1.Record{record}})
+		entry, err := proto.Marshal(&recordv1.Entry{Format: former.IdleLanes, LogTime: int64(i + 1), Records: []*recordv1.Record{record}})
 		results, unapplied := store.Apply(uint64(i+1), 1, entry)
 		if err := errors.Join(append(results, err, unapplied)...); err != nil {
 			t.Fatal(err)

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/internal/base/util/protoref"
 	"writ/internal/kinds/journal"
 	"writ/persistence"
@@ -115,7 +115,7 @@ func commitState(store persistence.Orphan, ref entity.Ref, version uint64, state
 	}}
 	term := max(meta.GetTerm(), 1)
 	entry, err := proto.Marshal(&recordv1.Entry{
-		Format: max(store.Format(), format.Backups), LogTime: meta.GetLogTime(),
+		Format: max(store.Format(), former.Tables), LogTime: meta.GetLogTime(),
 		Records: []*recordv1.Record{{Epoch: meta.GetEpoch(), Term: term, Body: &recordv1.Record_Commit{Commit: commit}}},
 	})
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"math"
 	"sync"
 
-	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/layout"
@@ -81,7 +81,7 @@ func (w *Writer) putSavepoint() error {
 	// or discarding the file as corrupt.
 	return errors.Join(
 		block.PutSummed(meta, savepointSeed, []byte(savepointKey), before.Savepoint()),
-		layout.PutHeader(w.Root, &recordv1.ShardMeta{Format: max(format.Chunks, w.Header.Format)}))
+		layout.PutHeader(w.Root, &recordv1.ShardMeta{Format: max(former.Chunks, w.Header.Format)}))
 }
 
 // dropSavepoint deletes the savepoint, if there is one, in the write's last transaction.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/layout"
@@ -72,7 +72,7 @@ func (c *checker) pair(path []string, key, value []byte) error {
 // generationPair checks one pair in the bucket of key generation n.
 func (c *checker) generationPair(n uint64, key, value []byte) error {
 	header := c.meta.Generations[n]
-	if header == nil && c.meta.Header.Format >= format.Chunks && n <= c.meta.Header.ExpiredGeneration {
+	if header == nil && c.meta.Header.Format >= former.Chunks && n <= c.meta.Header.ExpiredGeneration {
 		return nil // skip an expired generation, which Sweep will delete
 	}
 	if header == nil {

@@ -4,7 +4,7 @@
 package packed
 
 import (
-	"writ/internal/base/format"
+	"writ/internal/base/format/former"
 	"writ/persistence/internal/layout"
 	"writ/persistence/internal/legacy/block"
 	"writ/persistence/internal/legacy/inplace"
@@ -69,7 +69,7 @@ func (f *File) Reopened(db layout.DB) inplace.Layout {
 }
 
 // sweeps reports whether writes leave expired keys and old values for Sweep to delete.
-func (f *File) sweeps() bool { return f.Format >= format.Chunks }
+func (f *File) sweeps() bool { return f.Format >= former.Chunks }
 
 // PrepareExpiry implements [inplace.Layout].
 func (f *File) PrepareExpiry(expired uint64) {

@@ -91,7 +91,7 @@ const (
 	Step_UNDO Step_Role = 3
 	// It runs when everything is undone. A saga has at most one.
 	Step_UNDONE Step_Role = 4
-	// It runs last if an operator has skipped an undo or abandoned the saga. A saga has at most one. It needs format 8.
+	// It runs last if an operator has skipped an undo or abandoned the saga. A saga has at most one.
 	Step_ABANDONED Step_Role = 5
 )
 

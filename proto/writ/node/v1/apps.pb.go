@@ -102,10 +102,9 @@ type AppVersion struct {
 	Hash string `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"`
 	// An encoded writ.app.v1.Manifest, with descriptors.
 	Manifest []byte `protobuf:"bytes,2,opt,name=manifest,proto3" json:"manifest,omitempty"`
-	// The nodes use the options of writ.schema.v1 in the manifest. It needs format 7.
+	// The nodes use the options of writ.schema.v1 in the manifest.
 	Typed bool `protobuf:"varint,3,opt,name=typed,proto3" json:"typed,omitempty"`
-	// The hashes that libraries before 0.6.0 gave the same declarations. Their workers run this version too. It needs
-	// format 7.
+	// Unused. Stored apps may have it.
 	EquivalentHashes []string `protobuf:"bytes,4,rep,name=equivalent_hashes,json=equivalentHashes,proto3" json:"equivalent_hashes,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -182,7 +181,7 @@ type DeployRequest struct {
 	MinWorkers uint32 `protobuf:"varint,4,opt,name=min_workers,json=minWorkers,proto3" json:"min_workers,omitempty"`
 	// The hash of the current version that the caller has checked this change against, or empty for a new app.
 	Replaces string `protobuf:"bytes,5,opt,name=replaces,proto3" json:"replaces,omitempty"`
-	// Only check the change. It needs format 8, because an older node would make the change.
+	// Only check the change.
 	DryRun        bool `protobuf:"varint,6,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -412,7 +411,7 @@ type CheckAppResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The effects on sinks, sources and other apps.
 	Findings []*CheckAppResponse_Finding `protobuf:"bytes,1,rep,name=findings,proto3" json:"findings,omitempty"`
-	// Set if the request has check_data, unless this node or a shard's leader runs a version before 0.12.0.
+	// Set if the request has check_data.
 	Data          *CheckAppResponse_Data `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -573,7 +572,7 @@ type AppInfo struct {
 	NextWorkers    map[string]uint32 `protobuf:"bytes,4,rep,name=next_workers,json=nextWorkers,proto3" json:"next_workers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Why a node does not serve the current version, by node.
 	Problems map[string]string `protobuf:"bytes,5,rep,name=problems,proto3" json:"problems,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The connected workers by their names, if the request asks for them. Nodes of version 0.10.0 report none.
+	// The connected workers by their names, if the request asks for them.
 	Workers       []*WorkerInfo `protobuf:"bytes,10,rep,name=workers,proto3" json:"workers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -62,7 +62,7 @@ func (*ReadMetaRequest) Descriptor() ([]byte, []int) {
 type ReadMetaResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Meta  *MetaState             `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`
-	// The cluster's wall clock, Unix nanoseconds. Nodes before version 0.4.0 send 0.
+	// The cluster's wall clock, Unix nanoseconds.
 	Time          int64 `protobuf:"varint,2,opt,name=time,proto3" json:"time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

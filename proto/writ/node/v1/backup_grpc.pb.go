@@ -43,8 +43,8 @@ type BackupServiceClient interface {
 	NoteIndex(ctx context.Context, in *NoteIndexRequest, opts ...grpc.CallOption) (*NoteIndexResponse, error)
 	// CopyShard sends a checked copy of a shard's file.
 	CopyShard(ctx context.Context, in *CopyShardRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyShardResponse], error)
-	// CopyShardRenewing is CopyShard for a caller whose token may expire meanwhile. The first message
-	// is the request, and the others carry fresh tokens. Nodes before version 0.13.0 lack it.
+	// CopyShardRenewing is CopyShard for a caller whose token may expire meanwhile. The first message is the request,
+	// and the others carry fresh tokens.
 	CopyShardRenewing(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[CopyShardRequest, CopyShardResponse], error)
 	// ReadLog returns committed entries of a shard.
 	ReadLog(ctx context.Context, in *ReadLogRequest, opts ...grpc.CallOption) (*ReadLogResponse, error)
@@ -158,8 +158,8 @@ type BackupServiceServer interface {
 	NoteIndex(context.Context, *NoteIndexRequest) (*NoteIndexResponse, error)
 	// CopyShard sends a checked copy of a shard's file.
 	CopyShard(*CopyShardRequest, grpc.ServerStreamingServer[CopyShardResponse]) error
-	// CopyShardRenewing is CopyShard for a caller whose token may expire meanwhile. The first message
-	// is the request, and the others carry fresh tokens. Nodes before version 0.13.0 lack it.
+	// CopyShardRenewing is CopyShard for a caller whose token may expire meanwhile. The first message is the request,
+	// and the others carry fresh tokens.
 	CopyShardRenewing(grpc.BidiStreamingServer[CopyShardRequest, CopyShardResponse]) error
 	// ReadLog returns committed entries of a shard.
 	ReadLog(context.Context, *ReadLogRequest) (*ReadLogResponse, error)

@@ -46,8 +46,7 @@ type SearchRequest struct {
 	//	*SearchRequest_Groups
 	//	*SearchRequest_Shards
 	Call isSearchRequest_Call `protobuf_oneof:"call"`
-	// The size of the largest list, changes or show that the caller has memory for, or 0 for no limit. Versions
-	// before 0.5.0 ignore it.
+	// The size of the largest list, changes or show that the caller has memory for, or 0 for no limit.
 	MaxBytes      uint64 `protobuf:"varint,160,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -750,7 +749,7 @@ func (x *SearchList) GetStates() bool {
 	return false
 }
 
-// SearchShards lists several shards of one node, and merges the results. It needs format 10.
+// SearchShards lists several shards of one node, and merges the results.
 type SearchShards struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Shards []uint32               `protobuf:"varint,1,rep,packed,name=shards,proto3" json:"shards,omitempty"`

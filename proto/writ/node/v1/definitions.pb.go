@@ -161,7 +161,7 @@ type DefinitionInfo struct {
 	Secrets []string `protobuf:"bytes,6,rep,name=secrets,proto3" json:"secrets,omitempty"`
 	// The reasons why the sink or source does not work.
 	Problems []string `protobuf:"bytes,7,rep,name=problems,proto3" json:"problems,omitempty"`
-	// Issues that need attention although it works, such as an unsafe default of version 0.2.0.
+	// Issues that need attention although it works, such as an unsafe default of an old definition.
 	Warnings []string `protobuf:"bytes,8,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// The number of a sink's calls that are running.
 	RunningCalls uint32 `protobuf:"varint,9,opt,name=running_calls,json=runningCalls,proto3" json:"running_calls,omitempty"`
@@ -416,7 +416,7 @@ type ChangeDefinitionsRequest struct {
 	Resume []string          `protobuf:"bytes,5,rep,name=resume,proto3" json:"resume,omitempty"`
 	// Unless this is set, changes that have consequences are only described, and not made.
 	Confirmed bool `protobuf:"varint,6,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
-	// Only describe the changes. Nodes before version 0.5.0 ignore this, and make them.
+	// Only describe the changes.
 	DryRun        bool `protobuf:"varint,7,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -640,7 +640,6 @@ type SettleCallRequest struct {
 	EraseReasons bool `protobuf:"varint,5,opt,name=erase_reasons,json=eraseReasons,proto3" json:"erase_reasons,omitempty"`
 	// The first waiting event of the call's lane, as ShowLane returns it. give_up and reply require it.
 	Event *v1.Row `protobuf:"bytes,6,opt,name=event,proto3" json:"event,omitempty"`
-	// The next three fields need format 7.
 	// Stop the call's attempts instead of giving a verdict.
 	GiveUp bool `protobuf:"varint,7,opt,name=give_up,json=giveUp,proto3" json:"give_up,omitempty"`
 	// The receiver's reply as JSON, for the verdicts TAKEN and REFUSED.

@@ -262,8 +262,7 @@ type NodeActivity struct {
 	// The oldest first.
 	Samples []*Sample `protobuf:"bytes,3,rep,name=samples,proto3" json:"samples,omitempty"`
 	Links   []*Link   `protobuf:"bytes,4,rep,name=links,proto3" json:"links,omitempty"`
-	// The free and the total bytes of the fullest disk that the node stores data on. Both are 0 if they are
-	// not known, as with nodes before version 0.4.0.
+	// The free and the total bytes of the fullest disk that the node stores data on. Both are 0 if they are not known.
 	DiskFree      uint64 `protobuf:"varint,140,opt,name=disk_free,json=diskFree,proto3" json:"disk_free,omitempty"`
 	DiskTotal     uint64 `protobuf:"varint,141,opt,name=disk_total,json=diskTotal,proto3" json:"disk_total,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1223,8 +1222,7 @@ type OwnAttemptsResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Attempts []*OpenAttempt         `protobuf:"bytes,1,rep,name=attempts,proto3" json:"attempts,omitempty"`
 	Stopping bool                   `protobuf:"varint,2,opt,name=stopping,proto3" json:"stopping,omitempty"`
-	// Unset in the answer of version 0.10.0, which holds no calls for a stopping node.
-	CanHold bool `protobuf:"varint,3,opt,name=can_hold,json=canHold,proto3" json:"can_hold,omitempty"`
+	CanHold  bool                   `protobuf:"varint,3,opt,name=can_hold,json=canHold,proto3" json:"can_hold,omitempty"`
 	// The shards that lose their quorum to stopping nodes. No attempt starts in them after those that are listed.
 	HeldShards    []uint32 `protobuf:"varint,4,rep,packed,name=held_shards,json=heldShards,proto3" json:"held_shards,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -344,7 +344,7 @@ type ForwardRequest struct {
 	// source.
 	Client string `protobuf:"bytes,11,opt,name=client,proto3" json:"client,omitempty"`
 	Source string `protobuf:"bytes,12,opt,name=source,proto3" json:"source,omitempty"`
-	// Set if a batch job sends the submit. It needs format 5.
+	// Set if a batch job sends the submit.
 	Job *JobCall `protobuf:"bytes,130,opt,name=job,proto3" json:"job,omitempty"`
 	// Types that are valid to be assigned to Call:
 	//
@@ -782,8 +782,7 @@ type DeliverRequest struct {
 	// The stamp that orders this delivery among those from the emitter's shard. The destination compares
 	// it with its fence for purged lanes.
 	Stamp []byte `protobuf:"bytes,5,opt,name=stamp,proto3" json:"stamp,omitempty"`
-	// A purge step to carry out instead of delivering events. rows then has one element, which names the
-	// destination. It needs format 4.
+	// A purge step to carry out instead of delivering events. rows then has one element, which names the destination.
 	Purge         *v11.Purge `protobuf:"bytes,6,opt,name=purge,proto3" json:"purge,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -962,8 +961,8 @@ type DeliverBatchRequest struct {
 	// Only rows, stamp and purge are read from each element. Adjacent elements with the same destination
 	// are committed in one record.
 	Lanes []*DeliverRequest `protobuf:"bytes,4,rep,name=lanes,proto3" json:"lanes,omitempty"`
-	// The batches for several shards that one node leads, each of which succeeds or fails separately. If
-	// it is set, no other field is. It needs format 4.
+	// The batches for several shards that one node leads, each of which succeeds or fails separately. If it is set, no
+	// other field is.
 	Bundle        []*DeliverBatchRequest `protobuf:"bytes,80,rep,name=bundle,proto3" json:"bundle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1166,7 +1165,7 @@ type Refusal struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Kind   Refusal_Kind           `protobuf:"varint,1,opt,name=kind,proto3,enum=writ.node.v1.Refusal_Kind" json:"kind,omitempty"`
 	Reason string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
-	// With UNKNOWN_KIND: the destination is neither a kind nor a sink. Nodes before version 0.6.0 do not set it.
+	// With UNKNOWN_KIND: the destination is neither a kind nor a sink.
 	Undefined     bool `protobuf:"varint,3,opt,name=undefined,proto3" json:"undefined,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1788,10 +1787,11 @@ type ReportResponse struct {
 	// Set if the node has no CPU time to spare.
 	Busy bool `protobuf:"varint,62,opt,name=busy,proto3" json:"busy,omitempty"`
 	// Whether a new shard file can be written. It is set while a replica is down, and then until the disk works.
-	// Nodes before version 0.10.0 send none.
 	DiskWritable *bool `protobuf:"varint,63,opt,name=disk_writable,json=diskWritable,proto3,oneof" json:"disk_writable,omitempty"`
 	// Set if the node's seeds would lead to no member once ReportRequest.without_node is removed.
-	StaleSeeds    bool      `protobuf:"varint,64,opt,name=stale_seeds,json=staleSeeds,proto3" json:"stale_seeds,omitempty"`
+	StaleSeeds bool `protobuf:"varint,64,opt,name=stale_seeds,json=staleSeeds,proto3" json:"stale_seeds,omitempty"`
+	// The format that the node writes. Nodes of version 0.13.0 send none.
+	ActiveFormat  uint32    `protobuf:"varint,65,opt,name=active_format,json=activeFormat,proto3" json:"active_format,omitempty"`
 	Apps          *NodeApps `protobuf:"bytes,150,opt,name=apps,proto3" json:"apps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1888,6 +1888,13 @@ func (x *ReportResponse) GetStaleSeeds() bool {
 		return x.StaleSeeds
 	}
 	return false
+}
+
+func (x *ReportResponse) GetActiveFormat() uint32 {
+	if x != nil {
+		return x.ActiveFormat
+	}
+	return 0
 }
 
 func (x *ReportResponse) GetApps() *NodeApps {
@@ -3874,9 +3881,8 @@ type KindSchema struct {
 	Queries  map[string]string `protobuf:"bytes,4,rep,name=queries,proto3" json:"queries,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Events   []string          `protobuf:"bytes,5,rep,name=events,proto3" json:"events,omitempty"`
 	// The event of each journal, by the journal's name.
-	Journals map[string]string `protobuf:"bytes,6,rep,name=journals,proto3" json:"journals,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Nodes up to version 0.3.0 send no options.
-	Options       *KindOptions `protobuf:"bytes,7,opt,name=options,proto3" json:"options,omitempty"`
+	Journals      map[string]string `protobuf:"bytes,6,rep,name=journals,proto3" json:"journals,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Options       *KindOptions      `protobuf:"bytes,7,opt,name=options,proto3" json:"options,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3981,9 +3987,9 @@ type KindOptions struct {
 	Tables map[string]string `protobuf:"bytes,8,rep,name=tables,proto3" json:"tables,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The former messages that tables can convert, as "table/message", sorted.
 	TableUpgrades []string `protobuf:"bytes,130,rep,name=table_upgrades,json=tableUpgrades,proto3" json:"table_upgrades,omitempty"`
-	// The kind's sagas, by the name under which their command's keys are stored. It needs format 7.
+	// The kind's sagas, by the name under which their command's keys are stored.
 	Sagas map[string]*v13.Saga `protobuf:"bytes,9,rep,name=sagas,proto3" json:"sagas,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The commands whose answers the kind handles. It needs format 7.
+	// The commands whose answers the kind handles.
 	Requests      []*v13.Request `protobuf:"bytes,10,rep,name=requests,proto3" json:"requests,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4390,8 +4396,7 @@ type GetSchemaHistoryResponse struct {
 	History *SchemaHistory         `protobuf:"bytes,1,opt,name=history,proto3" json:"history,omitempty"`
 	// The cluster's active format.
 	Format uint32 `protobuf:"varint,2,opt,name=format,proto3" json:"format,omitempty"`
-	// The ids of the clusters that this one was restored from, the oldest first, and then its own. Nodes of
-	// 0.7.0 send none.
+	// The ids of the clusters that this one was restored from, the oldest first, and then its own.
 	ClusterIds    []string `protobuf:"bytes,3,rep,name=cluster_ids,json=clusterIds,proto3" json:"cluster_ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4546,10 +4551,9 @@ type RecordKindsRequest struct {
 	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	Records   map[string]*KindRecord `protobuf:"bytes,2,rep,name=records,proto3" json:"records,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// For each kind, the fingerprint of the record that the node has compared its binary with, or 0.
-	Replaces map[string]uint64 `protobuf:"bytes,3,rep,name=replaces,proto3" json:"replaces,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
-	// From format 6 on, the following replace records and replaces.
-	Node        string `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`
-	Fingerprint uint64 `protobuf:"fixed64,5,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	Replaces    map[string]uint64 `protobuf:"bytes,3,rep,name=replaces,proto3" json:"replaces,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
+	Node        string            `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`
+	Fingerprint uint64            `protobuf:"fixed64,5,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
 	// The node's compiled kinds. It is unset if they are not to become the latest version.
 	Version *ProgramHistory `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
 	// The revision of the history that the node has compared them with.
@@ -4831,19 +4835,19 @@ type StatusResponse struct {
 	BrokenLinks []string `protobuf:"bytes,50,rep,name=broken_links,json=brokenLinks,proto3" json:"broken_links,omitempty"`
 	// The unmet conditions about clocks, disks and zones, if links were asked for.
 	Warnings []*v1.Precondition `protobuf:"bytes,51,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	// Set if it was asked for. Nodes before version 0.4.0 send none.
+	// Set if it was asked for.
 	StopCheck *StopCheck `protobuf:"bytes,52,opt,name=stop_check,json=stopCheck,proto3" json:"stop_check,omitempty"`
-	// The problems of the whole cluster, if links were asked for. Nodes before version 0.5.0 send none.
+	// The problems of the whole cluster, if links were asked for.
 	Problems []*v1.Problem `protobuf:"bytes,53,rep,name=problems,proto3" json:"problems,omitempty"`
-	// The nodes whose seeds would lead to no member once StatusRequest.without_node is removed. It lacks nodes that
-	// are down, and those before version 0.13.0.
+	// The nodes whose seeds would lead to no member once StatusRequest.without_node is removed. It lacks nodes that are
+	// down.
 	StaleSeeds []string `protobuf:"bytes,54,rep,name=stale_seeds,json=staleSeeds,proto3" json:"stale_seeds,omitempty"`
 	// One for each of meta.splits, in the same order.
 	Splits []*SplitStatus `protobuf:"bytes,60,rep,name=splits,proto3" json:"splits,omitempty"`
-	// The children of the shards that are sealed. They serve in their parents' place, but are not in
-	// meta.shards and shards until their split has finished. Nodes before version 0.4.0 send none.
+	// The children of the shards that are sealed. They serve in their parents' place, but are not in meta.shards and
+	// shards until their split has finished.
 	Children []*ShardStatus `protobuf:"bytes,61,rep,name=children,proto3" json:"children,omitempty"`
-	// By kind, if they were asked for. Nodes of version 0.1 send none.
+	// By kind, if they were asked for.
 	Schemas       map[string]*KindSchema `protobuf:"bytes,70,rep,name=schemas,proto3" json:"schemas,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5089,15 +5093,14 @@ type ShardStatus struct {
 	// Set by the leader: the share of the recent changes, from 0 to 50, that went to the less busy
 	// half of the range.
 	QuieterHalfPercent uint32 `protobuf:"varint,62,opt,name=quieter_half_percent,json=quieterHalfPercent,proto3" json:"quieter_half_percent,omitempty"`
-	// The leader has finished every transfer of leadership that it began under a meta state older than this
-	// version. Nodes before version 0.5.0 send none.
+	// The leader has finished every transfer of leadership that it began under a meta state older than this version.
 	ReconciledVersion *uint64 `protobuf:"varint,63,opt,name=reconciled_version,json=reconciledVersion,proto3,oneof" json:"reconciled_version,omitempty"`
 	// For how long the local replica has known of a committed entry that it has not applied, nanoseconds.
 	Lag int64 `protobuf:"varint,64,opt,name=lag,proto3" json:"lag,omitempty"`
 	// Set by the leader, by node: for how long a follower has lacked a committed entry, nanoseconds.
 	FollowerLag map[string]int64 `protobuf:"bytes,65,rep,name=follower_lag,json=followerLag,proto3" json:"follower_lag,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// Set if the local replica keeps failing: the log index that a healthy majority must have applied before
-	// the replica is replaced. Nodes before version 0.9.0 send none.
+	// Set if the local replica keeps failing: the log index that a healthy majority must have applied before the replica
+	// is replaced.
 	FailingIndex  uint64 `protobuf:"varint,66,opt,name=failing_index,json=failingIndex,proto3" json:"failing_index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5328,7 +5331,7 @@ type MemberStatus struct {
 	Alive       bool                   `protobuf:"varint,8,opt,name=alive,proto3" json:"alive,omitempty"`
 	// How far the member's wall clock is ahead of the answering node's. Unset if it is not known.
 	ClockOffsetNanos *int64 `protobuf:"varint,9,opt,name=clock_offset_nanos,json=clockOffsetNanos,proto3,oneof" json:"clock_offset_nanos,omitempty"`
-	// Identifies the member's binary. It is empty before version 0.5.0.
+	// Identifies the member's binary.
 	Build         string `protobuf:"bytes,10,opt,name=build,proto3" json:"build,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6593,8 +6596,8 @@ type ChangeLaneRequest struct {
 	Sequence uint64 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	// For PAUSE.
 	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
-	// With REPLAY, from format 8 on: the first event is a sink's answer, and is delivered with this JSON as its reply.
-	// sequence must name that event.
+	// With REPLAY: the first event is a sink's answer, and is delivered with this JSON as its reply. sequence must name
+	// that event.
 	Reply []byte `protobuf:"bytes,10,opt,name=reply,proto3" json:"reply,omitempty"`
 	// Only check the reply.
 	DryRun        bool `protobuf:"varint,11,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
@@ -6877,8 +6880,8 @@ type ListTimersRequest struct {
 	WithoutSagas bool `protobuf:"varint,9,opt,name=without_sagas,json=withoutSagas,proto3" json:"without_sagas,omitempty"`
 	// If not 0: only the timers of the command with this Row.chain.
 	Chain uint64 `protobuf:"varint,10,opt,name=chain,proto3" json:"chain,omitempty"`
-	// From format 10 on, in place of all filters: send one example of the timers that need the same handler, with their
-	// number. This covers parked timers, but no sagas.
+	// In place of all filters: send one example of the timers that need the same handler, with their number. This covers
+	// parked timers, but no sagas.
 	Count         bool `protobuf:"varint,11,opt,name=count,proto3" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -8355,7 +8358,7 @@ type LookupLanesRequest struct {
 	// If set, the shard holds the lanes' destinations. Otherwise it holds their emitters.
 	AsDestination bool        `protobuf:"varint,3,opt,name=as_destination,json=asDestination,proto3" json:"as_destination,omitempty"`
 	Lanes         []*LaneName `protobuf:"bytes,4,rep,name=lanes,proto3" json:"lanes,omitempty"`
-	// From format 10 on, instead of lanes.
+	// Instead of lanes.
 	Fingerprints  *FingerprintQuery `protobuf:"bytes,5,opt,name=fingerprints,proto3" json:"fingerprints,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -8953,7 +8956,7 @@ type CountEventsResponse struct {
 	Lost     uint64 `protobuf:"varint,5,opt,name=lost,proto3" json:"lost,omitempty"`
 	// It describes the difference, if there is one.
 	Finding string `protobuf:"bytes,6,opt,name=finding,proto3" json:"finding,omitempty"`
-	// The events that operators have skipped. Version 0.5.0 does not set it.
+	// The events that operators have skipped.
 	Skipped       *uint64 `protobuf:"varint,7,opt,name=skipped,proto3,oneof" json:"skipped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9386,8 +9389,7 @@ func (x *InspectedLane) GetRows() []*v11.Row {
 type PurgeLogRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Node  string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	// If entries are still needed, answer with waits after a moment, instead of waiting long and then failing. Nodes
-	// before version 0.12.0 ignore it.
+	// If entries are still needed, answer with waits after a moment, instead of waiting long and then failing.
 	Poll bool `protobuf:"varint,2,opt,name=poll,proto3" json:"poll,omitempty"`
 	// The waits of the previous answer. They continue that purge, so that it does not extend to newer entries.
 	Waits         []*LogWait `protobuf:"bytes,3,rep,name=waits,proto3" json:"waits,omitempty"`
@@ -9512,7 +9514,7 @@ type PurgeLogResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The nodes that have not confirmed that their failures of user code are cleared.
 	UnclearedNodes []string `protobuf:"bytes,1,rep,name=uncleared_nodes,json=unclearedNodes,proto3" json:"uncleared_nodes,omitempty"`
-	// All other nodes have cleared them. A node before 0.10.0 asks none to do so.
+	// All other nodes have cleared them.
 	FailuresCleared bool `protobuf:"varint,2,opt,name=failures_cleared,json=failuresCleared,proto3" json:"failures_cleared,omitempty"`
 	// If there are any, the purge has not ended.
 	Waits         []*LogWait `protobuf:"bytes,3,rep,name=waits,proto3" json:"waits,omitempty"`
@@ -9759,7 +9761,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
 	"\aworkers\x18\x02 \x01(\bR\aworkers\x12!\n" +
-	"\fwithout_node\x18\x03 \x01(\tR\vwithoutNode\"\x86\x03\n" +
+	"\fwithout_node\x18\x03 \x01(\tR\vwithoutNode\"\xab\x03\n" +
 	"\x0eReportResponse\x121\n" +
 	"\x06shards\x18\x01 \x03(\v2\x19.writ.node.v1.ShardStatusR\x06shards\x12\x1f\n" +
 	"\vmeta_leader\x18\x02 \x01(\tR\n" +
@@ -9772,7 +9774,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x04busy\x18> \x01(\bR\x04busy\x12(\n" +
 	"\rdisk_writable\x18? \x01(\bH\x00R\fdiskWritable\x88\x01\x01\x12\x1f\n" +
 	"\vstale_seeds\x18@ \x01(\bR\n" +
-	"staleSeeds\x12+\n" +
+	"staleSeeds\x12#\n" +
+	"\ractive_format\x18A \x01(\rR\factiveFormat\x12+\n" +
 	"\x04apps\x18\x96\x01 \x01(\v2\x16.writ.node.v1.NodeAppsR\x04appsB\x10\n" +
 	"\x0e_disk_writable\"\x8f\x01\n" +
 	"\x10RedeliverRequest\x12\x1d\n" +

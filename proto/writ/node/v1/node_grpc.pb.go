@@ -755,8 +755,7 @@ type AdminServiceClient interface {
 	Status(ctx context.Context, in *StatusRequest, opts ...grpc.CallOption) (*StatusResponse, error)
 	// AuditShard checks one shard at one checkpoint. Any node forwards the call to the shard's leader.
 	AuditShard(ctx context.Context, in *AuditShardRequest, opts ...grpc.CallOption) (*AuditShardResponse, error)
-	// AuditLanes streams the emitter's or the destination's end of every lane in one shard. The command
-	// line of version 0.1.0 uses it to compare the ends.
+	// AuditLanes streams the emitter's or the destination's end of every lane in one shard.
 	AuditLanes(ctx context.Context, in *AuditLanesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[AuditLane], error)
 	// DiskProbe measures one fdatasync of 4 KiB in the node's data directory.
 	DiskProbe(ctx context.Context, in *DiskProbeRequest, opts ...grpc.CallOption) (*DiskProbeResponse, error)
@@ -1310,8 +1309,7 @@ type AdminServiceServer interface {
 	Status(context.Context, *StatusRequest) (*StatusResponse, error)
 	// AuditShard checks one shard at one checkpoint. Any node forwards the call to the shard's leader.
 	AuditShard(context.Context, *AuditShardRequest) (*AuditShardResponse, error)
-	// AuditLanes streams the emitter's or the destination's end of every lane in one shard. The command
-	// line of version 0.1.0 uses it to compare the ends.
+	// AuditLanes streams the emitter's or the destination's end of every lane in one shard.
 	AuditLanes(*AuditLanesRequest, grpc.ServerStreamingServer[AuditLane]) error
 	// DiskProbe measures one fdatasync of 4 KiB in the node's data directory.
 	DiskProbe(context.Context, *DiskProbeRequest) (*DiskProbeResponse, error)

@@ -61,7 +61,6 @@ type Restore struct {
 	// after the latest forced recovery. For a sink, these are skipped events whose count the emitter has lost.
 	UncountedEvents map[string]uint64 `protobuf:"bytes,15,rep,name=uncounted_events,json=uncountedEvents,proto3" json:"uncounted_events,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// What this restore and the earlier ones have found missing, oldest first. Only the latest restore has the list.
-	// Nodes act on it from format 10 on.
 	Losses        []*LaneLosses `protobuf:"bytes,16,rep,name=losses,proto3" json:"losses,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -123,7 +123,7 @@ type ListSagasRequest struct {
 	Timeline bool `protobuf:"varint,13,opt,name=timeline,proto3" json:"timeline,omitempty"`
 	// Include the data of requests in a timeline, and not only that of replies and signals.
 	Payloads bool `protobuf:"varint,14,opt,name=payloads,proto3" json:"payloads,omitempty"`
-	// The id under which a sink's receiver knows one of the saga's calls. A node of version 0.12.0 ignores it.
+	// The id under which a sink's receiver knows one of the saga's calls.
 	ExternalId    string `protobuf:"bytes,15,opt,name=external_id,json=externalId,proto3" json:"external_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

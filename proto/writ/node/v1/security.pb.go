@@ -284,7 +284,7 @@ func (x *Order) GetCount() uint64 {
 	return 0
 }
 
-// AuditLog is a part of the meta state from format 3 on.
+// AuditLog is a part of the meta state.
 type AuditLog struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The oldest first.

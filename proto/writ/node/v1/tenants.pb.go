@@ -567,7 +567,7 @@ func (x *CountStoredRequest) GetOwnKinds() bool {
 type CountStoredResponse struct {
 	state protoimpl.MessageState  `protogen:"open.v1"`
 	Kinds map[string]*KindStorage `protobuf:"bytes,1,rep,name=kinds,proto3" json:"kinds,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Set if the request has descriptors, unless the node runs a version before 0.6.0.
+	// Set if the request has descriptors.
 	BadValues     *BadValues `protobuf:"bytes,2,opt,name=bad_values,json=badValues,proto3" json:"bad_values,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

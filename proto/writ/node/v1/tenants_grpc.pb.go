@@ -41,7 +41,7 @@ type TenantServiceClient interface {
 	// CountStored counts the stored data of all tenants by kind and message type.
 	// It reads every entity, at a reduced pace on a busy cluster.
 	CountStored(ctx context.Context, in *CountStoredRequest, opts ...grpc.CallOption) (*CountStoredResponse, error)
-	// FindCommands performs one bounded step of a search for a kind's remembered commands. It needs format 5.
+	// FindCommands performs one bounded step of a search for a kind's remembered commands.
 	FindCommands(ctx context.Context, in *FindCommandsRequest, opts ...grpc.CallOption) (*FindCommandsResponse, error)
 }
 
@@ -107,7 +107,7 @@ type TenantServiceServer interface {
 	// CountStored counts the stored data of all tenants by kind and message type.
 	// It reads every entity, at a reduced pace on a busy cluster.
 	CountStored(context.Context, *CountStoredRequest) (*CountStoredResponse, error)
-	// FindCommands performs one bounded step of a search for a kind's remembered commands. It needs format 5.
+	// FindCommands performs one bounded step of a search for a kind's remembered commands.
 	FindCommands(context.Context, *FindCommandsRequest) (*FindCommandsResponse, error)
 	mustEmbedUnimplementedTenantServiceServer()
 }

@@ -1007,7 +1007,7 @@ type Row struct {
 	// From format 7 on: the command that has led to this event, and the number of steps since. It is only for
 	// diagnosis. See the package internal/base/chain.
 	Chain uint64 `protobuf:"varint,30,opt,name=chain,proto3" json:"chain,omitempty"`
-	// The pending reply whose command led to this event. It needs format 4.
+	// The pending reply whose command led to this event.
 	Awaited       *Awaited `protobuf:"bytes,40,opt,name=awaited,proto3" json:"awaited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1405,7 +1405,6 @@ type Request struct {
 	Irreversible bool `protobuf:"varint,7,opt,name=irreversible,proto3" json:"irreversible,omitempty"`
 	// The command that an operator is skipping, which its answer must repeat. It is never stored.
 	Skipped *Payload `protobuf:"bytes,8,opt,name=skipped,proto3" json:"skipped,omitempty"`
-	// The remaining fields need format 8.
 	// Set if the event is not a command, but a parent's message to its child. call is then 0, unless it needs an answer.
 	Control *SagaControl `protobuf:"bytes,9,opt,name=control,proto3" json:"control,omitempty"`
 	// The child must keep its undos after it has finished, until its parent undoes or releases it.
@@ -2757,8 +2756,8 @@ type Commit struct {
 	// The number of events in the commit beyond the first. From format 2 on, events that are handled
 	// together share a commit, and each increases the version.
 	FurtherVersions uint64 `protobuf:"varint,9,opt,name=further_versions,json=furtherVersions,proto3" json:"further_versions,omitempty"`
-	// The log time at which the entity is purged if the commit leaves it without a state, and the log
-	// time at which it expires if it has one. 0 means never. Both need format 4.
+	// The log time at which the entity is purged if the commit leaves it without a state, and the log time at which it
+	// expires if it has one. 0 means never.
 	PurgeAt  int64 `protobuf:"varint,12,opt,name=purge_at,json=purgeAt,proto3" json:"purge_at,omitempty"`
 	ExpireAt int64 `protobuf:"varint,13,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
 	// From format 9 on: the commit is no activity, so an entity that is due to expire or be purged keeps that time.
@@ -2768,7 +2767,7 @@ type Commit struct {
 	SequenceFloor uint64 `protobuf:"varint,14,opt,name=sequence_floor,json=sequenceFloor,proto3" json:"sequence_floor,omitempty"`
 	// From format 5 on: the command under key had no issued_at.
 	Undated bool `protobuf:"varint,15,opt,name=undated,proto3" json:"undated,omitempty"`
-	// It needs format 8, and takes effect before rows.
+	// It takes effect before rows.
 	Direct *DirectResult `protobuf:"bytes,16,opt,name=direct,proto3" json:"direct,omitempty"`
 	// From format 4 on: the keys of earlier commands whose deferred replies the commit completes. It
 	// also removes their timers.
@@ -3033,7 +3032,7 @@ type Outcome struct {
 	Emitted []*Emitted `protobuf:"bytes,8,rep,name=emitted,proto3" json:"emitted,omitempty"`
 	// W3C traceparent of the decision, if it was traced.
 	Trace string `protobuf:"bytes,9,opt,name=trace,proto3" json:"trace,omitempty"`
-	// The details of a rejection, as alternating names and values. It needs format 3.
+	// The details of a rejection, as alternating names and values.
 	Details []string `protobuf:"bytes,10,rep,name=details,proto3" json:"details,omitempty"`
 	// The command deferred its reply. Its changes were committed before this outcome, whatever it is.
 	Deferred      bool `protobuf:"varint,40,opt,name=deferred,proto3" json:"deferred,omitempty"`
@@ -3538,11 +3537,10 @@ func (x *Attempt) GetReason() string {
 
 // Park stops a lane until an operator acts.
 type Park struct {
-	state        protoimpl.MessageState `protogen:"open.v1"`
-	LaneSequence uint64                 `protobuf:"varint,1,opt,name=lane_sequence,json=laneSequence,proto3" json:"lane_sequence,omitempty"`
-	Reason       string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
-	// It needs format 7.
-	Code          Park_Code `protobuf:"varint,3,opt,name=code,proto3,enum=writ.record.v1.Park_Code" json:"code,omitempty"`
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	LaneSequence  uint64                 `protobuf:"varint,1,opt,name=lane_sequence,json=laneSequence,proto3" json:"lane_sequence,omitempty"`
+	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	Code          Park_Code              `protobuf:"varint,3,opt,name=code,proto3,enum=writ.record.v1.Park_Code" json:"code,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3710,8 +3708,8 @@ type EntityRecord struct {
 	Retired uint64 `protobuf:"varint,9,opt,name=retired,proto3" json:"retired,omitempty"`
 	// For an entity of a sink, the number of events whose applied marks were purged.
 	Closed uint64 `protobuf:"varint,10,opt,name=closed,proto3" json:"closed,omitempty"`
-	// For an entity that expires when idle, the log time of its last commit, or a later time if that one
-	// is not known. 0 means unknown. It needs format 5.
+	// For an entity that expires when idle, the log time of its last commit, or a later time if that one is not known. 0
+	// means unknown.
 	UsedAt int64 `protobuf:"varint,11,opt,name=used_at,json=usedAt,proto3" json:"used_at,omitempty"`
 	// The number of its timers that hold a pending reply.
 	Replies       uint64 `protobuf:"varint,40,opt,name=replies,proto3" json:"replies,omitempty"`
@@ -4145,7 +4143,7 @@ type Timer struct {
 	// After a restore, the number of nanoseconds by which the former cluster may have set this timer
 	// earlier.
 	SetLate int64 `protobuf:"varint,22,opt,name=set_late,json=setLate,proto3" json:"set_late,omitempty"`
-	// A calendar rule that replaces every. It needs format 4.
+	// A calendar rule that replaces every.
 	Calendar *Timer_Calendar `protobuf:"bytes,12,opt,name=calendar,proto3" json:"calendar,omitempty"`
 	// From format 4 on: the timer holds a pending reply. Its message is the command, and it is due at
 	// the reply's deadline.
@@ -4153,7 +4151,7 @@ type Timer struct {
 	// As in Row.
 	Awaited *Awaited `protobuf:"bytes,41,opt,name=awaited,proto3" json:"awaited,omitempty"`
 	// Of a timer that repeats or has a delay: the latest reading of the wall clock by which due was computed, Unix
-	// nanoseconds. A time in the future reveals that this clock was ahead. Version 0.3.0 ignores it.
+	// nanoseconds. A time in the future reveals that this clock was ahead.
 	SetAt int64 `protobuf:"varint,42,opt,name=set_at,json=setAt,proto3" json:"set_at,omitempty"`
 	// From format 7 on, if there is a reason: whether it is the rejection of the timer's command.
 	Rejected *bool `protobuf:"varint,43,opt,name=rejected,proto3,oneof" json:"rejected,omitempty"`
@@ -4610,7 +4608,6 @@ type Saga struct {
 	ReleasedEpoch uint64 `protobuf:"varint,17,opt,name=released_epoch,json=releasedEpoch,proto3" json:"released_epoch,omitempty"`
 	// The cluster has had a sink while the saga was open.
 	ReachesSink bool `protobuf:"varint,18,opt,name=reaches_sink,json=reachesSink,proto3" json:"reaches_sink,omitempty"`
-	// The next five fields need format 8.
 	// The saga has finished, and stays open because its parent may still undo it.
 	AwaitsParent bool `protobuf:"varint,25,opt,name=awaits_parent,json=awaitsParent,proto3" json:"awaits_parent,omitempty"`
 	// The saga ends as ABANDONED, for this reason, once its handler for that has run.
@@ -5104,7 +5101,6 @@ type SagaRequest struct {
 	Undo         *SagaCall `protobuf:"bytes,2,opt,name=undo,proto3" json:"undo,omitempty"`
 	UndoStep     string    `protobuf:"bytes,3,opt,name=undo_step,json=undoStep,proto3" json:"undo_step,omitempty"`
 	Irreversible bool      `protobuf:"varint,4,opt,name=irreversible,proto3" json:"irreversible,omitempty"`
-	// The remaining fields need format 8.
 	// The request begins a saga, and its undo asks that saga to run its own undos.
 	OwnUndos bool `protobuf:"varint,5,opt,name=own_undos,json=ownUndos,proto3" json:"own_undos,omitempty"`
 	// The undo is safe without an answer.
@@ -5233,7 +5229,6 @@ type SagaCall struct {
 	Settled bool `protobuf:"varint,17,opt,name=settled,proto3" json:"settled,omitempty"`
 	// It was refused because of its deadline.
 	Expired bool `protobuf:"varint,18,opt,name=expired,proto3" json:"expired,omitempty"`
-	// The remaining fields need format 8.
 	// The saga has stopped, and has asked the destination to drop the call unless it may have taken effect.
 	Withdrawing bool `protobuf:"varint,19,opt,name=withdrawing,proto3" json:"withdrawing,omitempty"`
 	// The hash that names the KeyClaim of the call's key, if it has one.
@@ -5246,7 +5241,6 @@ type SagaCall struct {
 	ExternalId string `protobuf:"bytes,23,opt,name=external_id,json=externalId,proto3" json:"external_id,omitempty"`
 	// The message did not fit its command's declaration when it was stored.
 	Invalid bool `protobuf:"varint,40,opt,name=invalid,proto3" json:"invalid,omitempty"`
-	// The next two fields need format 10.
 	// The epoch of the latest recovery because of which the call was held back for an operator's verdict.
 	DoubtedEpoch uint64 `protobuf:"varint,41,opt,name=doubted_epoch,json=doubtedEpoch,proto3" json:"doubted_epoch,omitempty"`
 	// A recovery may have lost the open call, or its answer.

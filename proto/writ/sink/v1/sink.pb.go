@@ -181,8 +181,8 @@ type Answer struct {
 	IdempotencyKey string `protobuf:"bytes,11,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
 	// The request's deadline has passed, and no attempt has had an effect. taken is false.
 	Expired bool `protobuf:"varint,12,opt,name=expired,proto3" json:"expired,omitempty"`
-	// The remaining fields are set only if an entity answers a request, which needs format 7.
-	// The message that body holds in the protobuf encoding.
+	// The remaining fields are set only if an entity answers a request. The message that body holds in the protobuf
+	// encoding.
 	ReplyType string `protobuf:"bytes,13,opt,name=reply_type,json=replyType,proto3" json:"reply_type,omitempty"`
 	// The rejection, if taken is false. The answer to an expired request has its last error in message.
 	Code    uint32            `protobuf:"varint,14,opt,name=code,proto3" json:"code,omitempty"`
@@ -553,7 +553,6 @@ type Call struct {
 	UnknownAttempts uint32 `protobuf:"varint,18,opt,name=unknown_attempts,json=unknownAttempts,proto3" json:"unknown_attempts,omitempty"`
 	// As in Answer.
 	IdempotencyKey string `protobuf:"bytes,19,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
-	// The next six fields need format 7.
 	// The request's deadline in Unix nanoseconds, or 0.
 	Deadline int64 `protobuf:"varint,20,opt,name=deadline,proto3" json:"deadline,omitempty"`
 	// The call has ended as REFUSED because of its deadline.

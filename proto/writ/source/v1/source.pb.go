@@ -408,7 +408,7 @@ type ForgetRequest struct {
 	All     bool     `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`
 	// Empty: the tenant of the definition, or the caller's if the source is no longer defined.
 	Tenant string `protobuf:"bytes,4,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Only check the request. It needs format 8, because an older node would delete the problems.
+	// Only check the request.
 	DryRun        bool `protobuf:"varint,5,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1131,8 +1131,7 @@ type Command struct {
 	Identity []byte `protobuf:"bytes,8,opt,name=identity,proto3" json:"identity,omitempty"`
 	// The number of the problem that this command is to resolve.
 	Problem uint64 `protobuf:"varint,9,opt,name=problem,proto3" json:"problem,omitempty"`
-	// From format 5 on: the cluster's active format when the command was made. It tells the entity
-	// which fields of Problem the intake's node knows.
+	// It is at least 11. Nodes of version 0.13.0 mark a problem's outcome as unknown only if it is set.
 	Format        uint32 `protobuf:"varint,10,opt,name=format,proto3" json:"format,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1671,7 +1670,6 @@ func (x *ReportReply) GetExecutedBefore() bool {
 }
 
 // Hold is a command for an intake: keep a webhook that is not finished, because its sender does not retry.
-// Version 0.11.0 refuses it.
 type Hold struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Retention *Retention             `protobuf:"bytes,1,opt,name=retention,proto3" json:"retention,omitempty"`
