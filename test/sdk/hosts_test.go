@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 }
 
 // webServers runs clients and workers inside gunicorn with pre-fork workers, and inside uvicorn. They know only
-// the address of haproxy. The last release's library has deployed its app, and runs a client and a worker too.
+// the address of haproxy. The last release's library runs a client too.
 func webServers(t *testing.T, dir string) {
 	t.Helper()
 	const python = "python3"
@@ -47,10 +47,11 @@ func webServers(t *testing.T, dir string) {
 	old, current := t.TempDir(), t.TempDir()
 	processtest.Run(t, process.Command{Args: []string{"bash", "-euc", `
 		git -C ../.. archive "$1:sdk/python" writ | tar -x -C "$0"
-		git show "$1:test/sdk/testdata/conformance.py" | tee "$0/conformance.py" >"$2/conformance.py"
+		git show "$1:test/sdk/testdata/conformance.py" >"$0/conformance.py"
+		cp testdata/conformance.py "$2"
 		tee "$0/web.py" <testdata/web.py >"$2/web.py"
 		ln -s "$3/writ" "$2"`, old, releases.Last().Commit, current, dir}})
-	deploy(t, credentials.Admin(secured.Deploy, cluster.Addresses("n1").GRPC), conformance.Command(python, filepath.Join(old, "conformance.py")).Manifest(t))
+	deploy(t, credentials.Admin(secured.Deploy, cluster.Addresses("n1").GRPC), conformance.Command(python, filepath.Join(current, "conformance.py")).Manifest(t))
 	config := fmt.Sprintf("listen writ\n mode tcp\n timeout connect 5s\n timeout client 1m\n timeout server 1m\n bind fd@3\n server n1 %s\n server n2 %s\n",
 		cluster.Addresses("n1").HTTP, cluster.Addresses("n2").HTTP)
 	if err := os.WriteFile(filepath.Join(dir, "haproxy.cfg"), []byte(config), 0o600); err != nil {
@@ -58,7 +59,6 @@ func webServers(t *testing.T, dir string) {
 	}
 	balancer := startServer(t, dir, nil, "haproxy", "-db", "-f", "haproxy.cfg")
 	env := append(credentials.Env(secured.Work), "WRIT_URL="+credentials.URL(balancer), "CLIENT_TOKEN="+credentials.Token(secured.Application))
-	startServer(t, old, env, python, "conformance.py")
 	oldClient := "http://" + startServer(t, old, env, python, "-m", "uvicorn", "--fd", "3", "--lifespan", "off", "--log-level", "warning", "web:asgi")
 	for name, args := range map[string][]string{
 		"gunicorn": {"--preload", "--workers", "3", "--bind", "fd://3", "--config", "python:web", "web:wsgi"},

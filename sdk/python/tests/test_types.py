@@ -1,9 +1,10 @@
 """Tests declared types without a node."""
 
+import enum
 import json
 import unittest
-from dataclasses import dataclass, make_dataclass
-from datetime import date
+from dataclasses import dataclass, field, make_dataclass
+from datetime import date, timedelta
 from decimal import Decimal
 from pathlib import Path
 from typing import Annotated, Literal
@@ -40,6 +41,35 @@ class Types(unittest.TestCase):
                 except ValueError:
                     read = None
                 self.assertEqual(read, wanted, text)
+
+    def test_json_must_give_what_has_no_default(self) -> None:
+        size, unset = enum.IntEnum("Size", "SMALL LARGE", start=0), enum.IntEnum("Unset", "X_UNSPECIFIED A", start=0)
+        side, as_json = Literal["buy", "sell"], writ.AsJson
+        for hint, default, given in [
+            *((Annotated[of, 1], [], True) for of in (int, str, bool, Decimal, timedelta, side, size)),
+            *((Annotated[of, 1], [], False) for of in (int | None, list[int], dict[str, int], unset)),
+            *((Annotated[of, 1], [zero], False) for of, zero in ((int, 0), (side, "sell"), (size, size.SMALL))),
+            (Annotated[int, 1], [field(init=False)], False),
+            (Annotated[int, 1, writ.Required], [], False),
+            (Annotated[int, 1] | Annotated[str, 2] | None, [], False),
+            (Annotated[int, 1, as_json], [], True),
+            (Annotated[int, 1, as_json], [5], False),
+            *((Annotated[of, 1, as_json], [], False) for of in (int | None, list[int], dict[str, int])),
+        ]:
+            app = writ.App("a.v1")
+            app.message(make_dataclass("M", [("v", hint, *default)]))
+            self.assertEqual("given: true" in app.manifest(), given, (hint, default))
+
+    def test_json_has_the_zeros_that_it_must_give(self) -> None:
+        hints = [("price", Annotated[Decimal, 1]), ("span", Annotated[timedelta, 2]), ("tip", Annotated[Decimal, 3], 0)]
+        sent = json.loads(writ._json.encode(make_dataclass("M", hints)(Decimal(0), timedelta())))
+        self.assertEqual(sent, {"price": "0", "span": "0.000000s"})
+
+    def test_only_an_app_that_may_call_sinks_asks_for_full_requests(self) -> None:
+        plain, calling = writ.App("a.v1"), writ.App("a.v1")
+        calling.kind("k", Price).sink("s", Price, Price)
+        found = ["full_requests" in app.manifest() for app in (plain, calling, writ.App("a.v1", emits_to=["s"]))]
+        self.assertEqual(found, [False, True, True])
 
     def test_required(self):
         self.assertEqual(validated(Price, writ.marshal(Price(Decimal(0)))).amount, 0)

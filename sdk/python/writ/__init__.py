@@ -26,6 +26,7 @@ from ._context import (
     Reject,
     Rejection,
     Table,
+    UnknownAnswer,
 )
 from ._cron import check_calendar
 from ._declarations import AsJson, Empty, FormerNames, Required, skip_revalidation
@@ -112,6 +113,7 @@ __all__ = [
     "Table",
     "TlsFiles",
     "Undo",
+    "UnknownAnswer",
     "Worker",
     "WritError",
     "check_calendar",

@@ -122,8 +122,9 @@ class App:
             {**kind._options, **{section: canonical_entries(entries) for section, entries in kind._lists.items()}}
             for _, kind in sorted(self._kinds.items())
         ]
-        protos = proto_files(self.name, types)
-        return json.dumps(dict(app=self.name, protos=protos, emits_to=self._emits_to, kinds=kinds), sort_keys=True)
+        manifest = dict(app=self.name, protos=proto_files(self.name, types), emits_to=self._emits_to, kinds=kinds)
+        may_call_sinks = self._emits_to or any(kind._requests for kind in self._kinds.values())
+        return json.dumps(manifest | ({"full_requests": True} if may_call_sinks else {}), sort_keys=True)
 
     def run(
         self,
@@ -256,6 +257,7 @@ class App:
     def _run_step(self, c: Context) -> wire.Result:
         role, message, result, kind = c._step["handler"], c._step["message"], c._result, self._kinds[c.kind]
         name = f"{c.source.kind} {message['type']}" if role == "answer" else message["type"]
+        handler = "unknown" if c._step.get("answer", {}).get("unknown") else role
         if role == "saga":
             name += " " + c._step["saga"]["step"]
         try:
@@ -265,7 +267,7 @@ class App:
         cast(Readings, json_step.readings).state = state
         try:
             with Unawaited(), Unsent(name, result):
-                reply = kind._handlers[role, name](c, state, message.get("data", b""))
+                reply = kind._handlers[handler, name](c, state, message.get("data", b""))
         except Refusal as refusal:
             result = refusal.result
         else:

@@ -5,7 +5,7 @@ from bisect import bisect_left, insort
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import Literal, NamedTuple, NoReturn, Protocol
+from typing import TYPE_CHECKING, Literal, NamedTuple, NoReturn, Protocol
 
 from . import _protocol as wire
 from ._codec import marshal_for
@@ -457,8 +457,23 @@ class Answer[C, R]:
     """True if the request was declined because its deadline passed before it had any effect."""
     rejection: Rejection | None = None
     """The whole rejection, if an entity has declined the request."""
-    unknown: bool = False
-    """True if an entity has deferred its reply and not completed it. declined is set, but it may have had an effect."""
+
+    if not TYPE_CHECKING:
+
+        @property
+        def unknown(self):
+            raise AttributeError("an answer is never unknown: move this branch to a handler @requester.on_unknown")
+
+
+@dataclass(frozen=True)
+class UnknownAnswer[C]:
+    """Says that an entity has deferred its reply to a request, and has not completed it. It may have had an effect."""
+
+    request: C
+    reason: str
+    """REPLY_TIMEOUT or REPLY_ABANDONED."""
+    message: str
+    """An explanation for people."""
 
 
 class Pending[C, R]:

@@ -2,7 +2,8 @@
 
 import functools
 import re
-import zoneinfo
+
+from ._zones import ZONES
 
 _MONTHS = "january february march april may june july august september october november december".split()
 _WEEKDAYS = "sunday monday tuesday wednesday thursday friday saturday".split()
@@ -25,17 +26,8 @@ def check_calendar(cron: str = "", zone: str = "") -> None:
             _check_cron(cron)
     except ValueError as error:
         raise ValueError(f"the cron expression {cron[:64]!r} is not valid: {error}") from None
-    # Without a zone database, the check is left to the node.
-    if zone and not _has_zone(zone) and _has_zone("Europe/Berlin"):
+    if zone and zone not in ZONES:
         raise ValueError(f"{zone[:64]!r} is not an IANA time zone, such as Europe/Berlin")
-
-
-def _has_zone(zone: str) -> bool:
-    try:
-        zoneinfo.ZoneInfo(zone)
-    except KeyError, ValueError, OSError:
-        return False
-    return True
 
 
 def _check_cron(text: str) -> None:

@@ -27,6 +27,8 @@ class RejectedError(WritError):
     """The handler rejected the command. Every retry with the same key gets this answer."""
 
     replayed = False
+    not_compared = False
+    """As in Outcome."""
     version = 0
 
 

@@ -73,8 +73,9 @@ def _numbered_to_json(message: object) -> dict[str, object]:
             out[f.name] = {key: convert(f.type, item) for key, item in value.items()}
         elif isinstance(value, (list, tuple)):
             out[f.name] = [convert(f.type, item) for item in value]
-        elif f.required:
+        elif f.required or f.given:
             out[f.proto_name()] = convert(f.type, value)
+        # Any other zero is left out as in protobuf, so that a retry in either encoding has the same fingerprint.
         elif f.shape != "plain" or f.type.name != "text" or f.type.members or str(value) != str(f.zero()):
             out[f.proto_name()] = None if f.shape == "plain" and value == timedelta() else convert(f.type, value)
     return out

@@ -22,6 +22,7 @@ from ._context import (
     Pending,
     Rejection,
     Table,
+    UnknownAnswer,
     checked_catch_up,
     encode_as,
     rejection_of,
@@ -139,7 +140,8 @@ class Kind[S]:
         self._options: dict[str, object] = {"name": name, "state": self._use(state), "tables": self._tables, **options}
         self._journals: dict[str, str] = {}
         self._requests: set[tuple[str, str]] = set()  # the name and the request of each sink
-        self._functions: dict[tuple[str, str], Function] = {}  # by the same
+        self._requested: dict[tuple[str, str], dict[str, object]] = {}  # by the kind and the command
+        self._functions: dict[tuple[str, str], Function] = {}  # by the sink and the request
         self._worker_sinks: set[str] = set()  # those whose settings name the connector "worker"
         self._sink_defaults = SinkDefaults({})
         check_state(state)
@@ -334,7 +336,7 @@ class Kind[S]:
             request, reply = received(to.message, data), received(to.reply, a.get("reply", {}).get("data", b""))
             raw = a.get("id", ""), a.get("status", 0), a.get("headers", {}), a.get("body", b"")
             rejection = rejection_of(a["rejection"]) if "rejection" in a else None
-            why = a.get("expired", False), rejection, a.get("unknown", False)
+            why = a.get("expired", False), rejection
             answer = Answer(request, reply, a.get("declined"), a.get("settled", False), *raw, *why)
             check_returned(handler(c, state, answer), state, to.message.__name__)
 
@@ -613,10 +615,37 @@ class Requester[S, C, R]:
         c.emit(self._to.kind, id, command, key=key, deadline=deadline, new_chain=new_chain)
 
     def on_answer(self, handler: Callable[[Context, S, Answer[C, R]], object]) -> None:
-        """Declares the handler that gets one answer for each request. Context.source is the entity that answers."""
+        """Declares the handler that gets each request's reply or refusal. Context.source is the entity that answers."""
         kind, to = self._kind, self._to
         kind._on_answer(to, handler)
-        kind._add("requests", {"kind": to.kind, "command": kind._use(to.message), "reply": kind._use(to.reply)})
+        kind._add("requests", self._entry())
+
+    def on_unknown(self, handler: Callable[[Context, S, UnknownAnswer[C]], object]) -> None:
+        """Declares the handler that runs in place of on_answer's if a request's outcome is unknown.
+
+        That can happen only if the command defers its reply. Without this handler, such an answer parks.
+        """
+        kind, to = self._kind, self._to
+
+        def run(c: Context, state: S, data: bytes) -> None:
+            why = rejection_of(c._step["answer"]["rejection"])
+            answer = UnknownAnswer(received(to.message, data), why.reason, why.message)
+            check_returned(handler(c, state, answer), state, to.message.__name__)
+
+        kind._handle("unknown", f"{to.kind} {kind._use(to.message)}", handler, run)
+        self._entry()["unknown"] = "HANDLE"
+
+    def _entry(self) -> dict[str, object]:
+        """Returns the declaration in the manifest. The two handlers can be declared in any order."""
+        kind, to = self._kind, self._to
+        command = kind._use(to.message)
+        entry: dict[str, object] = {
+            "kind": to.kind,
+            "command": command,
+            "reply": kind._use(to.reply),
+            "unknown": "PARK",
+        }
+        return kind._requested.setdefault((to.kind, command), entry)
 
 
 @dataclass(frozen=True)

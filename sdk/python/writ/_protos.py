@@ -85,6 +85,8 @@ def _options(f: Field) -> str:
         parts.append(f"default: {_quoted(f.type.to_text(f.type.zero()))}")
     if f.required:
         parts.append("required: true")
+    if f.given:
+        parts.append("given: true")
     if f.shape == "plain" and (f.required or f.type.name == "duration" or _empty_is_no_default(f)):
         parts.append("default_if_unset: true")
     return f"/*writ [(.writ.schema.v1.field) = {{{', '.join(parts)}}}] */" if parts else ""

@@ -57,7 +57,8 @@ def _message(message: object, fields: object) -> tuple[str, bytes]:
 def _outcome(body: Body, key: str, attempts: int) -> Outcome:
     at = body.get("accepted_at")
     accepted_at = datetime.fromisoformat(at) if isinstance(at, str) else None
-    return Outcome(body.get("reply"), body["replayed"] is True, integer(body, "version"), accepted_at, key, attempts)
+    replayed, not_compared = body["replayed"] is True, body.get("not_compared") is True
+    return Outcome(body.get("reply"), replayed, integer(body, "version"), accepted_at, key, attempts, not_compared)
 
 
 def submit(

@@ -19,6 +19,8 @@ class Outcome:
     accepted_at: datetime | None
     key: str
     attempts: int
+    not_compared: bool = False
+    """True for a replay whose fields were not compared with the first attempt's, because their schema has changed."""
 
 
 @dataclass(frozen=True)

@@ -14,7 +14,6 @@ from urllib.parse import quote, unquote, urlsplit
 from ._budget import RetryBudget
 from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritError
 from ._json import Json
-from ._tenant import TenantPin, TokenTenant
 from ._tls import TlsFiles
 from ._token import TokenSource, authorization
 from ._tracing import current_traceparent
@@ -74,8 +73,8 @@ class Cluster:
         self.budget, self.outcome_budget = RetryBudget(), RetryBudget()
         self.headers = {"Content-Type": "application/json"}
         self.tokens = tokens or TokenSource(None, None)
-        self.own_tenant: TokenTenant | None = None
-        """The latest tenant that a node has named, unless the client names one itself."""
+        self.own_tenant: str | None = None
+        """The latest tenant that a node has named, escaped as in a header. It is empty if the lookup has named none."""
         if tenant is not None:
             self.headers["Writ-Tenant"] = quote(printable("the tenant", tenant, ascii_only=False), safe="")
 
@@ -112,6 +111,9 @@ class Request[T]:
     """What the response must repeat: the entity as kind/id, and the key."""
 
 
+_TENANT_LOOKUP = Request("GET", "/v1/", lambda *_: None)
+
+
 class Response(NamedTuple):
     status: int
     retry_after: str | None
@@ -136,6 +138,7 @@ def stored_error(body: Body) -> RejectedError | OutcomeUnknownError:
         return OutcomeUnknownError(*_problem(body))
     error = RejectedError(*_problem(body))
     error.replayed, error.version = body.get("replayed") is True, integer(body, "version")
+    error.not_compared = body.get("not_compared") is True
     return error
 
 
@@ -148,6 +151,11 @@ def _problem(body: Body) -> tuple[str, str, dict[str, str]]:
 def _refuses_token(status: int, body: Body | None) -> bool:
     """Reports whether a node, or a proxy before it, has not accepted a token. A stream's end has only the reason."""
     return status == 401 or body is not None and body.get("reason") == "UNAUTHENTICATED" and not body.get("rejected")
+
+
+def _may_pass(status: int) -> bool:
+    """Reports whether a proxy's status stands for a temporary problem."""
+    return status >= 500 or status in (408, 429)
 
 
 def integer(body: Body, name: str) -> int:
@@ -164,13 +172,21 @@ def parse_object(text: bytes) -> Body | None:
 
 
 class Call[T]:
-    """The attempts of one request. After each failure, its methods yield pauses or raise the final error."""
+    """The attempts of one request. After each failure, its methods yield pauses or raise the final error.
+
+    A command's key is unknown in any other tenant, to which a new token or a changed rule can lead. So its attempts
+    expect the tenant of the client's token, which the first one may have to look up.
+    """
 
     def __init__(self, cluster: Cluster, request: Request[T], timeout: float) -> None:
         if not timeout > 0:
             raise ValueError(f"the timeout is {timeout}: give a positive number of seconds")
         self.request = request
-        self.headers = {**cluster.headers, **request.headers}
+        self.outgoing: Request[T] | Request[None] = request
+        """What the current attempt sends."""
+        self.headers: dict[str, str] = {}
+        self._shared_headers = dict(cluster.headers)
+        self._keeps_tenant = request.key is not None and "Writ-Tenant" not in cluster.headers
         self.needs_new_connection = False
         """Set once an attempt has got no answer, because the idle connections may have met the same fate."""
         self.token = ""
@@ -183,33 +199,37 @@ class Call[T]:
         self._attempt_limit = MIN_ATTEMPT
         self._pause = MIN_PAUSE
         self._in_doubt = False
-        self._pin = TenantPin()
-        self._known_tenant: TokenTenant | None = None  # when the current attempt began
+        self._tenant = ""  # the one in which the attempts are executed, as far as that is known
         self._attempt_began = 0.0
         self._failing_since: float | None = None
         self._needs_token = False
         self._untrusted: set[int] = set()
         if traceparent := cluster.traceparent():
-            self.headers["traceparent"] = printable("the traceparent", traceparent)
+            self._shared_headers["traceparent"] = printable("the traceparent", traceparent)
+
+    @property
+    def _looks_up(self) -> bool:
+        return self.outgoing is _TENANT_LOOKUP
 
     def authorize(self) -> Iterator[float]:
-        """Yields pauses until the next attempt has its bearer token."""
+        """Yields pauses until the next attempt has its bearer token, and prepares that attempt."""
         tokens = self._cluster.tokens
         yield from tokens.refresh(self._deadline)
         while tokens.missing:
             yield from self._retry(("NOT_EXECUTED", tokens.absence(), {}), True)
             yield from tokens.refresh(self._deadline)
         self.token = tokens.value
-        self.headers.update(authorization(self.token))
-        self._known_tenant = self._cluster.own_tenant
-        if expected := self._pin.expected(self.token):
-            self.headers["Writ-Expected-Tenant"] = expected
-        else:
-            self.headers.pop("Writ-Expected-Tenant", None)
+        known = self._cluster.own_tenant
+        self.outgoing = _TENANT_LOOKUP if self._keeps_tenant and self.token and known is None else self.request
+        self.headers = {**self._shared_headers, **self.outgoing.headers, **authorization(self.token)}
+        if self._keeps_tenant and not (self._in_doubt and self._tenant):
+            self._tenant = known or ""
+        if self._tenant and (self.token or self._in_doubt):
+            self.headers["Writ-Expected-Tenant"] = self._tenant
 
     def begin(self) -> tuple[Node, float]:
         """Returns the node and the time limit of the next attempt."""
-        self._attempts += 1
+        self._attempts += not self._looks_up
         self._attempt_began = time.monotonic()
         return self._cluster.nodes[self._index], max(0.001, min(self._attempt_limit, self._deadline - time.monotonic()))
 
@@ -220,7 +240,7 @@ class Call[T]:
 
     def check_subject(self, response: Response) -> None:
         """Raises TransportError if the response belongs to another request."""
-        if response.entity and (unquote(response.entity), unquote(response.key or "")) != self.request.subject:
+        if response.entity and (unquote(response.entity), unquote(response.key or "")) != self.outgoing.subject:
             raise TransportError(ValueError("the response belongs to another request"), sent=True)
 
     def decode[U](self, convert: Callable[[T], U], result: T) -> U:
@@ -240,9 +260,9 @@ class Call[T]:
 
     def result(self, response: Response) -> tuple[T] | None:
         """Returns the result in a tuple, or None if the response is not a success from Writ."""
-        if response.tenant and "Writ-Tenant" not in self.headers:
-            self._cluster.own_tenant = TokenTenant(self.token, response.tenant)
-        body = parse_object(response.body) if response.status == 200 else None
+        if response.tenant and "Writ-Tenant" not in self._shared_headers:
+            self._cluster.own_tenant = response.tenant
+        body = parse_object(response.body) if response.status == 200 and not self._looks_up else None
         if body is None or self.request.key is not None and body.get("executed") != "yes":
             return None
         try:
@@ -257,6 +277,11 @@ class Call[T]:
         self._answered()
 
     def refused(self, response: Response) -> Iterator[float]:
+        if self._looks_up and (response.tenant or not _may_pass(response.status) and response.status != 401):
+            # A proxy may not pass the lookup on. The answer to the command then names the tenant.
+            self._cluster.own_tenant = self._cluster.own_tenant or ""
+            self._renewed = False
+            return
         body, tokens = parse_object(response.body), self._cluster.tokens
         # Never renew twice in a row, because a function may return another bad token each time.
         renews = _refuses_token(response.status, body) and not self._renewed
@@ -272,10 +297,14 @@ class Call[T]:
             self._doubt(True)
             self.unanswered()
             detail = f"{self._cluster.nodes[self._index].url} answered with status {response.status}, but not as Writ"
-            return self._retry(("", detail, {}), response.status >= 500 or response.status in (408, 429))
+            return self._retry(("", detail, {}), _may_pass(response.status))
         if body.get("rejected"):
             self._answered()
             raise self._describe(stored_error(body))
+        if "Writ-Expected-Tenant" in self.headers and "expected_tenant" in (metadata := _problem(body)[2]):
+            # The node has refused this attempt, but cannot know of the earlier ones.
+            self._cluster.own_tenant = quote(metadata.get("tenant", ""), safe="")
+            return self._retry(_problem(body), not self._in_doubt, same_node=True)
         self._doubt(body["executed"] == "unknown", response.tenant)
         wait = float(response.retry_after) if response.retry_after and response.retry_after.isdecimal() else 0
         return self._retry(_problem(body), str(body["reason"]) in RETRIED, wait)
@@ -293,11 +322,13 @@ class Call[T]:
 
     def _doubt(self, may_be_executed: bool, tenant: str | None = None) -> None:
         """Records whether an attempt may have been executed, and the tenant that its answer has named."""
-        self._in_doubt |= may_be_executed
-        if self._in_doubt and self.request.key is not None and "Writ-Tenant" not in self.headers:
-            self._pin.set(self.token, tenant, self._known_tenant)
+        self._in_doubt |= may_be_executed and not self._looks_up
+        if may_be_executed and tenant and self._keeps_tenant:
+            self._tenant = tenant
 
-    def _retry(self, problem: tuple[str, str, dict[str, str]], helps: bool, wait: float = 0) -> Iterator[float]:
+    def _retry(
+        self, problem: tuple[str, str, dict[str, str]], helps: bool, wait: float = 0, same_node: bool = False
+    ) -> Iterator[float]:
         """Yields pauses until the retry budget allows another attempt."""
         reason, _, metadata = problem
         now = time.monotonic()
@@ -307,7 +338,8 @@ class Call[T]:
         else:
             self._failing_since = self._failing_since or now
             self._needs_token |= reason == "OVERLOADED" or now - self._failing_since > FAILOVER_PERIOD
-        self._index = (self._index + 1) % len(self._cluster.nodes)
+        if not same_node:
+            self._index = (self._index + 1) % len(self._cluster.nodes)
         wait += random.uniform(0, self._pause)
         while helps and time.monotonic() + wait + LAST_ATTEMPT < self._deadline:
             self._pause = min(2 * self._pause, MAX_PAUSE)

@@ -94,6 +94,7 @@ class Field(NamedTuple):
     key: Type | None = None
     required: bool = False
     json: JsonField | None = None  # it converts the attribute to the field's string
+    given: bool = False  # JSON must give it. Protobuf cannot, because it omits zeros.
 
     def zero(self) -> object:
         if self.shape == "plain":
@@ -141,10 +142,22 @@ def fields(cls: type) -> dict[int, Field]:
             for field in _json_field(declared, cls) or _mapped_fields(declared, cls):
                 if field.number in found:
                     raise TypeError(f"its number {field.number} also belongs to {found[field.number].name}")
-                found[field.number] = field
+                found[field.number] = field._replace(given=_must_be_given(field, declared, cls))
         except TypeError as error:
             raise TypeError(f"{cls.__name__}.{declared.name}: {error}") from None
     return _FIELDS.setdefault(cls, dict(sorted(found.items())))
+
+
+def _must_be_given(field: Field, declared: Attribute, owner: type) -> bool:
+    """Reports whether a field's class needs a value for it, and its zero does not mean that there is none."""
+    if field.required or not declared.init or declared.default or annotated_default(declared.hint, owner):
+        return False
+    if field.json:
+        return field.json.needs_value or is_record(field.json.absent().__class__)
+    if field.shape != "plain":
+        return False
+    zero = field.zero()
+    return not str(zero.name if isinstance(zero, enum.Enum) else zero).endswith("UNSPECIFIED")
 
 
 def _marks_json(note: object) -> bool:

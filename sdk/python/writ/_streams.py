@@ -65,7 +65,7 @@ class Connection:
 
     async def send[T](self, call: Call[T]) -> None:
         """Sends a request, and reads the status and the headers of its response."""
-        request, node = call.request, self.node
+        request, node = call.outgoing, self.node
         body = request.body or b""
         host = f"[{node.host}]" if ":" in node.host else node.host
         headers = {**call.headers, "Host": f"{host}:{node.port}", "Content-Length": str(len(body))}

@@ -351,7 +351,7 @@ def _connect(node: Node) -> _Connection:
 
 
 def _send[T](connection: _Connection, call: Call[T], timeout: float) -> http.client.HTTPResponse:
-    request, client = call.request, connection.http
+    request, client = call.outgoing, connection.http
     try:
         client.sock.settimeout(timeout)
         client.request(request.method, connection.node.prefix + request.path, request.body, call.headers)

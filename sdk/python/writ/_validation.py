@@ -16,7 +16,7 @@ from ._classes import (
     obstacle,
     shallow_copy,
 )
-from ._codec import FieldError, check_required, copy_hidden, decode_input, encode_attribute, handed_over
+from ._codec import FieldError, check_required, copy_hidden, decode_input, encode_attribute, handed_over, received
 from ._context import Invalid
 from ._declarations import is_revalidated
 from ._jsonfield import JsonField
@@ -189,6 +189,23 @@ def _check_members(message: object, path: str) -> None:
                 members = list(map(field.type.to_text, field.type.members))
                 if item not in members:
                     raise FieldError(path + field.name, f"must be one of {', '.join(members)}")
+
+
+def check_answer(cls: type, data: bytes, accept_unknown_enums: bool) -> None:
+    """Raises FieldError for a receiver's reply that a node would park."""
+    check_required(cls, data)
+    if not accept_unknown_enums:
+        _check_enums(received(cls, data), "")
+
+
+def _check_enums(message: object, path: str) -> None:
+    _check_members(message, path)
+    for field in fields(message.__class__).values():
+        for item in _items(getattr(message, field.name)):
+            if field.type.name == "message" and item.__class__ is field.type.cls:
+                _check_enums(item, f"{path}{field.name}.")
+            elif field.type.name == "enum" and field.shape != "variant" and type(item) is int:
+                raise FieldError(path + field.name, f"{item} is not a member of {field.type.cls.__name__}")
 
 
 def as_stored[T](message: T) -> T:

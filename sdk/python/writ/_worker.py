@@ -168,7 +168,7 @@ class Worker:
         probe = _serve_readiness(self, address) if (address := os.environ.get("WRIT_READY_ADDR")) else None
         name = quote(f"{socket.gethostname()}-{os.getpid()}")[-255:]
         query = urlencode({"app": self._app, "manifest": self._hash, "name": name, "library_version": __version__})
-        query += "&functions=1&types=1&takeovers=1&reports=1&strict=1"
+        query += "&functions=1&takeovers=1&reports=1"
         self._connections = Connections(self._cluster, query, self._work, Calls(self._call, self._limits))
         self._supervisor = threading.Thread(target=self._supervise, args=(self._connections, probe), daemon=True)
         self._supervisor.start()

@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 from . import _protocol as wire
 from ._app import App
 from ._checks import exceeded_limit
-from ._codec import unmarshal
+from ._codec import FieldError, unmarshal
 from ._context import Journal, Reject, pack
 from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritError
 from ._hints import bare
@@ -16,6 +16,7 @@ from ._jsonfield import step as json_step
 from ._kind import Command, Kind, Query, Sink
 from ._runtime import Runtime, Started, explore_failures, find_binary
 from ._schema import full_name
+from ._validation import check_answer
 
 __all__ = ["Runtime", "Started", "World", "explore_failures", "find_binary"]
 
@@ -111,9 +112,16 @@ class World:
 
         def respond(data: bytes) -> wire.RawAnswer:
             try:
-                return {"status": 200, "reply": pack(receiver(unmarshal(sink.request, data)), self._app.name)}
+                reply = pack(receiver(unmarshal(sink.request, data)), self._app.name)
             except Reject as rejection:
                 return {"status": 402, "declined": rejection.result["reject"]["reason"]}
+            try:
+                check_answer(sink.reply, reply["data"], "accept_unknown_enums" in sink._entry)
+            except FieldError as error:
+                raise AssertionError(
+                    f"the reply of the sink {sink.name} does not fit, and would park: {error}"
+                ) from None
+            return {"status": 200, "reply": reply}
 
         self._sinks[sink.name, full_name(sink.request, self._app.name)] = respond
 

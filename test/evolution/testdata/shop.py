@@ -1,4 +1,4 @@
-"""An app whose arguments select its version. Without any, it runs with the library of version 0.5.0 too."""
+"""An app whose arguments select its version."""
 
 import enum
 import sys
@@ -17,10 +17,10 @@ if "former" in sys.argv:
 
 @dataclass
 class Order:
-    status: Annotated[Status, 1]
-    total: Annotated[Decimal, 2, writ.Required if "required" in sys.argv else None]
-    due: Annotated[date, 3]
-    tip: Annotated[Tip, 4]
+    status: Annotated[Status, 1] = Status.OPEN
+    total: Annotated[Decimal, 2, writ.Required if "required" in sys.argv else None] = Decimal(0)
+    due: Annotated[date, 3] = date.min
+    tip: Annotated[Tip, 4] = Tip()
 
 
 app = writ.App("shop")

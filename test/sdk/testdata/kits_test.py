@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from typing import Annotated
+from unittest.mock import patch
 from uuid import UUID
 
 import conformance as c
@@ -135,6 +136,56 @@ class Kits(unittest.TestCase):
     def test_a_handler_can_check_a_calendar(self):
         writ.check_calendar("0 0 * * MON-FRI")
         self.assertRaisesRegex(ValueError, "FRI-MON", writ.check_calendar, "0 0 * * FRI-MON")
+
+    def test_zones_are_those_of_the_nodes(self):
+        with patch("zoneinfo.ZoneInfo", side_effect=KeyError):
+            writ.check_calendar("@daily", "Asia/Calcutta")
+        for zone in "PST", "europe/berlin", "localtime", "posixrules":
+            self.assertRaisesRegex(ValueError, "time zone", writ.check_calendar, "@daily", zone)
+
+    def test_a_reply_that_does_not_fit_reaches_no_handler(self):
+        for kit in World, Runtime:
+            paints = writ.App("paints.v1")
+            cans = paints.kind("can", Thing)
+            mixer = cans.sink("mixer", writ.Empty, Thing)
+            mixer.on_answer(lambda ctx, s, answer: setattr(s, "n", 1))
+
+            @cans.command
+            def mix(ctx: writ.Context, s: Thing, cmd: writ.Empty) -> Thing:
+                return mixer.emit(ctx, "a", cmd) or s
+
+            with self.subTest(kit), self.assertRaisesRegex(AssertionError, "color"):
+                w = kit(paints)
+                w.answer(mixer, lambda _: Thing(color="green"))
+                w.call(mix, "a", writ.Empty())
+                w.close()
+
+    def test_an_unknown_outcome_has_its_own_handler(self):
+        def ask(handles_unknown):
+            asking = writ.App("asking.v1")
+            boxes = asking.kind("box", c.Label)
+
+            @boxes.command
+            def slow(ctx: writ.Context, s: c.Label, cmd: c.Take) -> c.Label | None:
+                return ctx.reply_later(timedelta(seconds=1))
+
+            @boxes.command
+            def begin(ctx: writ.Context, s: c.Label, cmd: writ.Empty) -> c.Label:
+                return requests.emit(ctx, "b", c.Take(7)) or s
+
+            requests = boxes.requester(slow)
+            if handles_unknown:
+                requests.on_unknown(lambda ctx, s, a: setattr(s, "label", f"{a.reason} {a.request.n} {ctx.source.id}"))
+            requests.on_answer(lambda ctx, s, a: setattr(s, "label", "answered"))
+            with Runtime(asking) as runtime:
+                runtime.call(begin, "a", writ.Empty())
+                runtime.advance(timedelta(minutes=1))
+                return runtime.get(boxes, "a").label
+
+        self.assertEqual(ask(True), "REPLY_TIMEOUT 7 b")
+        self.assertRaisesRegex(AssertionError, "UNHANDLED_UNKNOWN", ask, False)
+        answer = writ.Answer(None, None, None, False, "", 0, {}, b"")
+        self.assertRaisesRegex(AttributeError, "on_unknown", getattr, answer, "unknown")
 
     def test_slots_keep_unknown_fields(self):
         thing = writ.unmarshal(Thing, b"\x78\x01")
