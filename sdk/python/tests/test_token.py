@@ -4,15 +4,17 @@ import asyncio
 import itertools
 import json
 import os
+import ssl
 import tempfile
 import threading
 import unittest
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from queue import SimpleQueue
 from unittest import mock
 
 import writ
-from writ import _app, _token
+from writ import _app, _connections, _retry, _token
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -125,6 +127,48 @@ class TokenTest(unittest.TestCase):
         for thread in tokens._hung:
             thread.join()
         self.assertEqual(tokens.value, "first")
+
+    def test_a_client_keeps_its_token_private(self):
+        unverified, nameless = ssl._create_unverified_context(), ssl.create_default_context()
+        nameless.check_hostname = False
+        for client in writ.Client, writ.AsyncClient:  # neither connects before its first call
+            for url, tls in [
+                *(
+                    (f"http://{host}", None)
+                    for host in ("n1.invalid", "192.0.2.1", "127.0.0.1.invalid", "[2001:db8::1]")
+                ),
+                *(("https://n1.invalid", context) for context in (unverified, nameless)),
+                ("http://localhost,http://n1.invalid", None),
+            ]:
+                for token in "secret", lambda: "secret":
+                    self.assertRaisesRegex(ValueError, "insecure=True", client, url, token=token, tls=tls)
+                client(url, token="secret", tls=tls, insecure=True)
+                client(url, tls=tls)
+            client("http://LOCALHOST,http://127.8.0.1,http://[::1],http://[::ffff:127.0.0.1]", token="secret")
+            client("https://localhost", token="secret", tls=unverified)
+            for tls in None, ssl.create_default_context():
+                client("https://n1.invalid", token="secret", tls=tls)
+
+    def test_a_worker_keeps_its_token_private(self):
+        app, dialed, warnings = writ.App("a.v1"), SimpleQueue(), SimpleQueue()
+
+        def refuse(node, _):
+            dialed.put(node.host)
+            raise ConnectionRefusedError
+
+        self.enterContext(mock.patch.object(_connections, "_connect", refuse))
+        self.enterContext(mock.patch.object(_retry.log, "warning", lambda *args: warnings.put(args[-1])))
+        self.enterContext(mock.patch.dict(os.environ, WRIT_URL="http://n1.invalid", WRIT_TOKEN="secret"))
+        for variable, options in ("", {}), ("false", {}), ("true", {"insecure": False}):
+            os.environ["WRIT_INSECURE"] = variable
+            self.assertRaisesRegex(ValueError, "WRIT_INSECURE", app.start, **options)
+        with app.start():
+            self.assertEqual(dialed.get(timeout=60), "n1.invalid")
+        with app.start(self.nodes, insecure=False) as worker:
+            worker._connections._dial(_retry.Node("http://n2.invalid", "n2.invalid", 80, "", None), "n2", "")
+            while "n2.invalid would get the token" not in warnings.get(timeout=60):
+                pass
+        self.assertNotIn("n2.invalid", [dialed.get() for _ in range(dialed.qsize())])
 
     def test_workers_have_a_variable_of_their_own(self):
         self.file.write_text("file")

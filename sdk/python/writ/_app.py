@@ -133,11 +133,13 @@ class App:
         token: str | Callable[[], str] | None = None,
         token_file: str | os.PathLike[str] | None = None,
         tls: ssl.SSLContext | TlsFiles | None = None,
+        insecure: bool | None = None,
     ) -> None:
         """Runs the handlers for a cluster until SIGTERM or Ctrl-C. Call it in the main thread.
 
-        token and token_file are as for Client. The worker passes a new token to the nodes without reconnecting.
-        The defaults are in the environment variables WRIT_URL, WRIT_WORKER_TOKEN_FILE or else WRIT_TOKEN, and WRIT_CA.
+        token, token_file, tls and insecure are as for Client. The worker passes a new token to the nodes without
+        reconnecting. The defaults are in the environment variables WRIT_URL, WRIT_WORKER_TOKEN_FILE or else WRIT_TOKEN,
+        WRIT_CA and WRIT_INSECURE.
 
         Each handler and sink function gets a copy of this thread's decimal context.
         """
@@ -145,7 +147,7 @@ class App:
             return
         self._check_functions()
         if not self._write_manifest():
-            self._worker(nodes, _worker_tokens(token, token_file), tls)._run()
+            self._worker(nodes, _worker_tokens(token, token_file), tls, insecure)._run()
 
     def start(
         self,
@@ -154,6 +156,7 @@ class App:
         token: str | Callable[[], str] | None = None,
         token_file: str | os.PathLike[str] | None = None,
         tls: ssl.SSLContext | TlsFiles | None = None,
+        insecure: bool | None = None,
         loop: asyncio.AbstractEventLoop | None = None,
     ) -> Worker:
         """Is like run, but runs the handlers in background threads and leaves signals alone. Call it after a fork.
@@ -162,7 +165,7 @@ class App:
         worker with stop_async or "async with". By default, they run on a loop of the library.
         """
         self._check_functions()
-        worker = self._worker(nodes, _worker_tokens(token, token_file), tls, loop)
+        worker = self._worker(nodes, _worker_tokens(token, token_file), tls, insecure, loop)
         # Another module may mean to start a worker in each process, as in those of a web server.
         if _importing()[:1] != [_PARENT_MAIN] and not self._write_manifest():
             worker._start()
@@ -188,12 +191,15 @@ class App:
         nodes: Sequence[str],
         tokens: TokenSource,
         tls: ssl.SSLContext | TlsFiles | None,
+        insecure: bool | None = None,
         loop: asyncio.AbstractEventLoop | None = None,
     ) -> Worker:
         if tls is None and os.environ.get("WRIT_CA"):
             tls = TlsFiles(os.environ["WRIT_CA"])
         nodes = nodes or os.environ.get("WRIT_URL") or ["http://localhost:7401"]
-        cluster = Cluster(nodes, tokens, None, tls)
+        if insecure is None:
+            insecure = os.environ.get("WRIT_INSECURE", "").lower() in ("1", "true", "yes")
+        cluster = Cluster(nodes, tokens, None, tls, insecure=insecure)
         functions = {(name, *key): f for name, kind in self._kinds.items() for key, f in kind._functions.items()}
         limits = Limits({name: function.limit for name, function in functions.items() if function.limit})
         arithmetic = decimal.getcontext().copy()  # a new thread would get the default one

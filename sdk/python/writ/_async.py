@@ -35,10 +35,12 @@ class AsyncClient:
         token_file: str | os.PathLike[str] | None = None,
         tenant: str | None = None,
         tls: ssl.SSLContext | TlsFiles | None = None,
+        insecure: bool = False,
         timeout: float = 60,
         traceparent: Callable[[], str | None] | None = None,
     ) -> None:
-        self._cluster = Cluster(nodes, TokenSource(token, token_file), tenant, tls, traceparent)
+        self._cluster = Cluster(nodes, TokenSource(token, token_file), tenant, tls, traceparent, insecure)
+        self._cluster.check_privacy(*self._cluster.nodes)
         self._timeout = timeout
         self._pools = Pools()
 

@@ -98,6 +98,7 @@ class Connections:
                     return
             try:
                 if id not in self._views and self._needs_nodes():
+                    self._cluster.check_privacy(node)  # another node may have listed it
                     self._await_token()
                     with closing(_connect(node, origin)) as link:
                         first = self._greet(link)

@@ -1,5 +1,6 @@
 """Decides where a call's attempts go and when it ends. It does no I/O, so both clients share it."""
 
+import ipaddress
 import json
 import logging
 import random
@@ -61,7 +62,9 @@ class Cluster:
         tenant: str | None,
         tls: ssl.SSLContext | TlsFiles | None,
         traceparent: Callable[[], str | None] | None = None,
+        insecure: bool = False,
     ) -> None:
+        self._insecure = insecure
         self.traceparent = traceparent or current_traceparent
         urls = [u.strip() for u in (urls.split(",") if isinstance(urls, str) else urls) if u.strip()]
         if not urls:
@@ -77,6 +80,28 @@ class Cluster:
         """The latest tenant that a node has named, escaped as in a header. It is empty if the lookup has named none."""
         if tenant is not None:
             self.headers["Writ-Tenant"] = quote(printable("the tenant", tenant, ascii_only=False), safe="")
+
+    def check_privacy(self, *nodes: Node) -> None:
+        """Raises ValueError if others could read the token on its way to one of the nodes."""
+        if self._insecure or not (self.tokens.value or self.tokens.changes):
+            return
+        for node in nodes:
+            if not (_is_verified(node.tls) or _is_local(node.host)):
+                advice = "use https:// and verify the certificate, or on a trusted network pass insecure=True"
+                problem = f"{node.url} would get the token without verified TLS"
+                raise ValueError(f"{problem}: {advice} (for a worker, set WRIT_INSECURE=true)")
+
+
+def _is_verified(tls: ssl.SSLContext | TlsFiles | None) -> bool:
+    return isinstance(tls, TlsFiles) or tls is not None and tls.check_hostname  # that implies a verified certificate
+
+
+def _is_local(host: str) -> bool:
+    try:
+        address = ipaddress.ip_address(host)
+    except ValueError:
+        return host == "localhost"
+    return address.is_loopback or address.is_unspecified
 
 
 def _parse_node(url: str, tls: ssl.SSLContext | TlsFiles | None) -> Node:

@@ -36,6 +36,8 @@ class Client:
     client that is in use loads it again every second, and at once if a node refuses it. It keeps the last good token
     if that fails. The function runs in a thread of its own, one call at a time. It should cache its token, replace it
     before it expires, and have a timeout.
+
+    A token is sent beyond loopback only over verified TLS. insecure lifts that rule, as for a mesh that adds TLS.
     """
 
     def __init__(
@@ -46,10 +48,12 @@ class Client:
         token_file: str | os.PathLike[str] | None = None,
         tenant: str | None = None,
         tls: ssl.SSLContext | TlsFiles | None = None,
+        insecure: bool = False,
         timeout: float = 60,
         traceparent: Callable[[], str | None] | None = None,
     ) -> None:
-        self._cluster = Cluster(nodes, TokenSource(token, token_file), tenant, tls, traceparent)
+        self._cluster = Cluster(nodes, TokenSource(token, token_file), tenant, tls, traceparent, insecure)
+        self._cluster.check_privacy(*self._cluster.nodes)
         self._timeout = timeout
         self._pool = _Pool()
 

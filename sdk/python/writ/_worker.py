@@ -165,6 +165,7 @@ class Worker:
             watchdog.timer.close()
 
     def _start(self) -> threading.Thread:
+        self._cluster.check_privacy(*self._cluster.nodes)
         probe = _serve_readiness(self, address) if (address := os.environ.get("WRIT_READY_ADDR")) else None
         name = quote(f"{socket.gethostname()}-{os.getpid()}")[-255:]
         query = urlencode({"app": self._app, "manifest": self._hash, "name": name, "library_version": __version__})
