@@ -167,7 +167,7 @@ class Connections:
                 if duplicate:
                     link.signal("leave")
                 else:
-                    self._start_reports(link, first.get("renewals", False))
+                    self._start_reports(link, first.get("reports", False), first.get("renewals", False))
                 self._serve(node, link, first, None if duplicate else id)
         finally:
             self._calls.detach(link)
@@ -176,13 +176,13 @@ class Connections:
                 if not duplicate:
                     del self._views[id]
 
-    def _start_reports(self, link: Link, renews: bool) -> None:
+    def _start_reports(self, link: Link, reads_room: bool, renews: bool) -> None:
         """Tells a node of the free places, a stop and a new token, at each change. A slow node delays no other."""
         link.reported["renew"] = {"type": "renew", "token": link.token}
 
         def report() -> None:
             with link.reporting:
-                if room := self._calls.limits.frame(link):
+                if reads_room and (room := self._calls.limits.frame(link)):
                     link.report(room)
                 if self.stopped():
                     link.report({"type": "leave", "stay": self._needs_nodes()})

@@ -36,6 +36,7 @@ class Frame(TypedDict, total=False):
     ticket: str
     fence: int
     done: list[int]
+    reports: bool
     renewals: bool
     forget: bool
     announce: bool

@@ -254,7 +254,7 @@ class Call[T]:
 
     def begin(self) -> tuple[Node, float]:
         """Returns the node and the time limit of the next attempt."""
-        self._attempts += not self._looks_up
+        self._attempts += 1
         self._attempt_began = time.monotonic()
         return self._cluster.nodes[self._index], max(0.001, min(self._attempt_limit, self._deadline - time.monotonic()))
 
@@ -306,6 +306,7 @@ class Call[T]:
             # A proxy may not pass the lookup on. The answer to the command then names the tenant.
             self._cluster.own_tenant = self._cluster.own_tenant or ""
             self._renewed = False
+            self._attempts -= 1  # only a failed lookup counts
             return
         body, tokens = parse_object(response.body), self._cluster.tokens
         # Never renew twice in a row, because a function may return another bad token each time.

@@ -21,7 +21,7 @@ class Box:
 @dataclass
 class Add:
     n: Annotated[int, 1]
-    forward_to: Annotated[str, 2]
+    forward_to: Annotated[str, 2] = ""
 
 
 @dataclass
