@@ -73,6 +73,20 @@ func (t Type) Values() (values []string) {
 	return values
 }
 
+// WasNamed reports whether a field or an enum's value declares a former name.
+func WasNamed(d protoreflect.Descriptor, name protoreflect.Name) bool {
+	if f, isField := d.(protoreflect.FieldDescriptor); isField {
+		return slices.Contains(Of(f).GetFormerNames(), string(name))
+	}
+	return slices.Contains(OfValue(d).GetFormerNames(), string(name))
+}
+
+// OfValue returns the declaration of an enum's value, or nil.
+func OfValue(d protoreflect.Descriptor) *schemav1.Value {
+	declared, _ := proto.GetExtension(d.Options(), schemav1.E_Value).(*schemav1.Value)
+	return declared
+}
+
 // TellsUnset reports whether a handler can tell that a field is not set.
 func TellsUnset(f protoreflect.FieldDescriptor) bool {
 	return f.HasPresence() && !Of(f).GetDefaultIfUnset()

@@ -15,6 +15,8 @@ const CountSkipped = "the count was skipped"
 // Cluster holds what [Cluster.Judge] needs to know about a cluster.
 type Cluster struct {
 	History *History
+	// Previous describes the app's version before the deployed one, to whose names and windows a deploy may return. It may be nil.
+	Previous *nodev1.ProgramHistory
 	// Format is the cluster's active format.
 	Format uint32
 	// Contract holds the cluster's idempotency windows.
@@ -48,6 +50,9 @@ type Cluster struct {
 	waiting map[waitingType]Amount
 	jobs    []*nodev1.JobSpec
 }
+
+// mayHave reports whether data of some sort is stored, given its count.
+func (c *Cluster) mayHave(counted Amount) bool { return counted != Amount{} || c.Uncounted != "" }
 
 // AddJob adds a job that has not finished.
 func (c *Cluster) AddJob(job *nodev1.JobSpec) {

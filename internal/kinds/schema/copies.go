@@ -78,7 +78,7 @@ func (c *copyWalk) message(written, read protoreflect.MessageDescriptor) {
 func (c *copyWalk) field(w, r protoreflect.FieldDescriptor) {
 	was, is := fieldtype.Of(w), fieldtype.Of(r)
 	switch {
-	case w.JSONName() != r.JSONName() && w.Name() != r.Name(), encoding(w) != encoding(r), w.IsList() != r.IsList(), was.IsJSON() != is.IsJSON(),
+	case w.JSONName() != r.JSONName() && w.Name() != r.Name() && !isRenamed(w, r), encoding(w) != encoding(r), w.IsList() != r.IsList(), was.IsJSON() != is.IsJSON(),
 		was.IsText() && is.IsText() && was.GetType() != is.GetType():
 		c.add(misread, "", w)
 		return
@@ -100,6 +100,8 @@ func (c *copyWalk) field(w, r protoreflect.FieldDescriptor) {
 		switch named := r.Enum().Values().ByName(value.Name()); {
 		case named == nil && r.Enum().Values().ByNumber(value.Number()) == nil:
 			c.add(unknownValue, prefix, w)
+		case named == nil && isRenamed(value, r.Enum().Values().ByNumber(value.Number())):
+			c.add(harmless, prefix, w)
 		case named == nil || named.Number() != value.Number():
 			c.add(misread, prefix, w)
 		}

@@ -135,6 +135,10 @@ func (u *union) enum(name protoreflect.FullName) *descriptorpb.EnumDescriptorPro
 			if age > 0 || !u.latest[name] {
 				value.Options = &descriptorpb.EnumValueOptions{Deprecated: new(true)}
 			}
+			if declared := fieldtype.OfValue(v); declared != nil {
+				value.Options = cmp.Or(value.GetOptions(), &descriptorpb.EnumValueOptions{})
+				proto.SetExtension(value.GetOptions(), schemav1.E_Value, declared)
+			}
 			e.Value, numbers = append(e.Value, value), append(numbers, int64(v.Number()))
 		}
 		for i := range d.ReservedRanges().Len() {

@@ -9,12 +9,8 @@ import (
 	"writ/internal/base/fieldtype"
 )
 
-// These are the remedies that several changes share.
-const (
-	convert = "add a field of another name and convert the values"
-	// A replacement within one deploy looks like a new name.
-	ifReplaced = "if that has another meaning, give it a new number; JSON clients, source routes and sink receivers use the name"
-)
+// convert is the remedy that several changes share.
+const convert = "add a field of another name and convert the values"
 
 func (d *diff) field(breaks bool, f protoreflect.FieldDescriptor, format string, args ...any) *Change {
 	return d.add(breaks, "field %d (%s) %s", f.Number(), f.Name(), fmt.Sprintf(format, args...))
@@ -111,8 +107,23 @@ func (d *diff) compareName(was, is protoreflect.FieldDescriptor) {
 	case other != nil && isCurrent(other):
 		d.field(true, was, "is removed, and its stored values would be read as %s", is.Name()).advise("keep the numbers")
 	default:
-		d.field(false, was, "is renamed to %s", is.Name()).which("gets its stored values").advise(ifReplaced)
+		d.field(false, was, "is renamed to %s", is.Name()).rename(was, is)
 	}
+}
+
+// rename completes the change of a field or an enum's value whose number has a new name. A replacement within one deploy
+// looks the same, so only a declared former name shows that the stored values keep their meaning.
+func (c *Change) rename(was, is protoreflect.Descriptor) {
+	c.which("gets its stored values").advise("JSON clients, source routes and sink receivers use the name")
+	if !isRenamed(was, is) {
+		c.undeclaredName = is
+		c.advise("if it means the same, declare %q as its former name, and otherwise give it a new number; %s", was.Name(), c.advice)
+	}
+}
+
+// isRenamed reports whether one of two fields or enum values declares the other's name as a former one.
+func isRenamed(a, b protoreflect.Descriptor) bool {
+	return fieldtype.WasNamed(a, b.Name()) || fieldtype.WasNamed(b, a.Name())
 }
 
 // compareOneof reports a change if a field starts or stops sharing a oneof with another field that exists in
@@ -161,7 +172,7 @@ func compareEnum(old, next protoreflect.EnumDescriptor) []Change {
 		case numbered != nil && isDeployed(old.Values().ByName(numbered.Name())) && old.Values().ByName(numbered.Name()).Number() != was.Number():
 			add(true, "would be read as %s", numbered.Name()).advise("keep the numbers")
 		case numbered != nil:
-			add(false, "is renamed to %s", numbered.Name()).which("gets its stored values").advise(ifReplaced)
+			add(false, "is renamed to %s", numbered.Name()).rename(was, numbered)
 		default:
 			add(false, "is removed").advise("stored data keeps the number, so handlers must still expect it")
 			d.last().unreserved = !next.ReservedRanges().Has(was.Number())

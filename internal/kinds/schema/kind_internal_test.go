@@ -124,8 +124,8 @@ func TestKindChanges(t *testing.T) {
 			gift.Options.IdleExpiry, gift.Options.Window = 0, int64(2*time.Hour)
 			gift.Options.Retentions["log"] = &nodev1.KindOptions_Retention{MaxEntries: 10}
 		}, want: []string{
-			"ExpireIdle changes from none to 1h0m0s", "window shrinks from 2h0m0s to 1h0m0s", `RetainFor of journal "log" changes from none to 1h0m0s`,
-			"from 10 to 1; entries beyond that are removed, and a rollback does not bring them back. Affects 40 journal entries.",
+			"!ExpireIdle changes from none to 1h0m0s", "!window shrinks from 2h0m0s to 1h0m0s", `!RetainFor of journal "log" changes from none to 1h0m0s`,
+			"!from 10 to 1; entries beyond that are removed, and a rollback does not bring them back. Affects 40 journal entries.",
 		}},
 		"an operator's window overrides the option": {change: func(c *Cluster, gift *nodev1.KindSchema, _ *storage) {
 			gift.Options.Window, c.Contract = int64(2*time.Hour), &nodev1.Contract{WindowByKind: map[string]int64{"gift": 1}}
@@ -153,7 +153,7 @@ func TestKindChanges(t *testing.T) {
 			move(c)
 			gift.FormerStates, gift.Options, c.kind("total").Options, c.Stored = []string{"a.Old"}, nil, nil, nil
 			c.Uncounted = "the nodes cannot count"
-		}, want: []string{"!moves to", "!not known whether such states are still stored", "journal entries were not checked", "are refused"}},
+		}, want: []string{"!journal entries were not checked", "!moves to", "!not known whether such states are still stored", "are refused"}},
 		"a field changes in stored messages": {change: func(c *Cluster, _ *nodev1.KindSchema, stored *storage) {
 			old := renewWith(t, `field {name: "note" number: 1 type: TYPE_STRING}`)
 			c.Message = func(name protoreflect.FullName) (protoreflect.MessageDescriptor, error) {

@@ -17,10 +17,13 @@ func (k *kindDiff) options() {
 	old, next, entities := k.old.GetOptions(), k.next.GetOptions(), Amount{States: sum(k.stored.GetStates())}
 	if was, is := k.window(old), k.window(next); is < was {
 		k.add(false, "its idempotency window shrinks from %v to %v; a later retry is refused as EXPIRED, or executed again if it has no issued_at", was, is)
+		previous := k.cluster.Previous.GetKinds()[k.def.Name()].GetSchema()
+		k.last().refuseIf(k.cluster.mayHave(entities) && (previous == nil || is < k.window(previous.GetOptions())))
 	}
 	if was, is := old.GetIdleExpiry(), next.GetIdleExpiry(); tighter(was, is) {
 		k.affect(false, entities, "its ExpireIdle changes from %s to %s; entities that are idle for that long are deleted, "+
 			"and a rollback does not bring them back", ageText(was), ageText(is))
+		k.last().refuseIf(k.cluster.mayHave(entities))
 	}
 	if !old.GetPurgesDeleted() && next.GetPurgesDeleted() && next.GetRevision() == 0 {
 		k.add(false, "it gets the option PurgeDeleted; an id that is used again after its purge begins at version 0")
@@ -36,9 +39,11 @@ func (k *kindDiff) options() {
 		const lost = "entries beyond that are removed, and a rollback does not bring them back"
 		if tighter(was.GetMaxAge(), is.GetMaxAge()) {
 			k.affect(false, k.entries(name), "the RetainFor of journal %q changes from %s to %s; %s", name, ageText(was.GetMaxAge()), ageText(is.GetMaxAge()), lost)
+			k.last().refuseIf(k.cluster.mayHave(k.entries(name)))
 		}
 		if tighter(was.GetMaxEntries(), is.GetMaxEntries()) {
 			k.affect(false, k.entries(name), "the RetainLast of journal %q changes from %s to %d; %s", name, limitText(was.GetMaxEntries()), is.GetMaxEntries(), lost)
+			k.last().refuseIf(k.cluster.mayHave(k.entries(name)))
 		}
 	}
 }
@@ -87,6 +92,7 @@ func (k *kindDiff) readModel() {
 	case is == was && !slices.Equal(old.GetFolds(), next.GetFolds()):
 		k.affect(false, entities, "revision %d folds the journals %s instead of %s; raise the revision to rebuild it",
 			is, strings.Join(next.GetFolds(), ", "), strings.Join(old.GetFolds(), ", "))
+		k.last().refuseIf(k.cluster.mayHave(entities))
 	}
 	if is <= max(was, serving) {
 		return

@@ -1,8 +1,8 @@
 // Package schema keeps the history of a cluster's kinds and messages, and judges a new version against it.
 //
-// A change is breaking if it alters stored values, makes them unreadable, or lets a retry execute twice. Any
-// other change that can lose data, refuse clients or rule out a rollback is a warning, and so is everything that
-// could not be checked. An empty report therefore means that the deploy and its rollback keep all stored data.
+// A change is breaking if it deletes or alters stored values, makes them unreadable, or lets a retry execute twice. So is
+// a check that could not count the data. Any other change that can refuse clients or rule out a rollback is a
+// warning. An empty report therefore means that the deploy and its rollback keep all stored data.
 package schema
 
 import (
@@ -60,9 +60,18 @@ type Change struct {
 	reserved [2]string
 	// restricts is the new version's field if that allows fewer values. The stored values then decide the verdict.
 	restricts protoreflect.FieldDescriptor
+	// undeclaredName is the new version's field or enum value if that has another name, and does not declare the former one.
+	undeclaredName protoreflect.Descriptor
 	// ofLibrary is set if another version of the worker library would cause the change in unchanged code.
 	ofLibrary bool
 	Amount
+}
+
+// refuseIf makes a change breaking for a deploy. A node still serves it, because its operator may intend it.
+func (c *Change) refuseIf(refused bool) {
+	if refused {
+		c.Breaks, c.keepsValues = true, true
+	}
 }
 
 // state sets what has changed.

@@ -212,7 +212,8 @@ func (l *link) compare(written, read protoreflect.MessageDescriptor, writer, rea
 	for _, m := range mismatches(written, read) {
 		switch {
 		case m.effect == misread:
-			l.add(false, "%s sends %s, which %s defines differently", from, m.member, to).so("it may be misread").advise("make the two copies equal")
+			// A binary's check cannot tell the differences that it adds from those that the teams live with.
+			l.add(l.program != Compiled, "%s sends %s, which %s defines differently", from, m.member, to).so("it may be misread").advise("make the two copies equal")
 		case m.effect == absent:
 			l.add(false, "%s requires %s, which %s does not send", to, m.member, from).advise("deploy %s with it first", from)
 		case m.effect == unknownValue, m.effect == unknownField && reader == l.to: // a caller ignores a reply's new fields

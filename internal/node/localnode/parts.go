@@ -11,6 +11,7 @@ import (
 	"writ/internal/services/guarantee"
 	"writ/persistence"
 	"writ/persistence/replica"
+	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/cluster"
 )
 
@@ -55,14 +56,17 @@ func (p *Parts) Window(kind string) time.Duration {
 	if p.Meta == nil {
 		return 0
 	}
+	// A node that was given a longer window must not forget keys after the cluster's.
+	stored := p.Meta.State().GetContract()
+	contract := nodev1.Contract{Window: max(stored.GetWindow(), int64(p.node.Window)), WindowByKind: stored.GetWindowByKind()}
 	if kind == "" {
-		return time.Duration(p.Meta.State().GetContract().GetWindow())
+		return time.Duration(contract.GetWindow())
 	}
 	def := p.node.Registry.Kind(kind)
 	if def == nil {
 		return 0
 	}
-	return guarantee.WindowOf(p.Meta.State().GetContract(), def)
+	return guarantee.WindowOf(&contract, def)
 }
 
 // Freshness returns the local replica's applied index and the time since it last heard from its leader. Stale

@@ -100,7 +100,7 @@ func CheckAmended(c *nodev1.Contract, registry *entity.Registry) error {
 func Drift(contract *nodev1.Contract, window, horizon time.Duration) error {
 	var errs []error
 	if window != 0 && window != time.Duration(contract.GetWindow()) {
-		errs = append(errs, fmt.Errorf("this node was given --window %v, but the cluster's contract says %v and takes precedence: remove the flag, or change the contract with \"writ contract set --window\"",
+		errs = append(errs, fmt.Errorf("this node was given --window %v, but the cluster's contract says %v, and the node uses the longer one: remove the flag, or change the contract with \"writ contract set --window\"",
 			window, time.Duration(contract.GetWindow())))
 	}
 	if horizon != 0 && horizon != time.Duration(contract.GetRetryHorizon()) {

@@ -107,7 +107,7 @@ func (c *definitionCheck) compare(was, is *nodev1.DefinitionInfo) {
 		if consequences := c.class.Consequences(name, effective(was), effective(is)); len(consequences) > 0 {
 			text += ": " + strings.Join(consequences, " ")
 		}
-		c.add(false, name, text)
+		c.add(c.of == nodev1.Definition_SOURCE && c.sources.ChangesKeys(name, effective(was), effective(is)), name, text)
 	}
 }
 

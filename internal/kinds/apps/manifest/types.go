@@ -45,9 +45,11 @@ func (a *App) descriptors() (all []protoreflect.MessageDescriptor) {
 // HasTypes reports whether any of the app's fields has an option of writ.schema.v1.
 func (a *App) HasTypes() bool { return len(fieldtype.Declared(a.descriptors()...)) > 0 }
 
-// HasGivenFields reports whether any of the app's fields has the option "given".
-func (a *App) HasGivenFields() bool {
-	return slices.ContainsFunc(fieldtype.Declared(a.descriptors()...), func(f protoreflect.FieldDescriptor) bool { return fieldtype.Of(f).GetGiven() })
+// HasGivenOrRenamedFields reports whether any of the app's fields has the option "given" or "former_names".
+func (a *App) HasGivenOrRenamedFields() bool {
+	return slices.ContainsFunc(fieldtype.Declared(a.descriptors()...), func(f protoreflect.FieldDescriptor) bool {
+		return fieldtype.Of(f).GetGiven() || len(fieldtype.Of(f).GetFormerNames()) > 0
+	})
 }
 
 // LibraryDeclaresTypes reports whether the manifest comes from a library that derives those options from the code.

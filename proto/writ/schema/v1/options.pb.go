@@ -104,7 +104,9 @@ type Field struct {
 	DefaultIfUnset bool `protobuf:"varint,5,opt,name=default_if_unset,json=defaultIfUnset,proto3" json:"default_if_unset,omitempty"`
 	// A command or query in JSON must give the field, even if it is zero. So must a receiver's reply, if the field is an
 	// enum. Binary messages are not affected, because they omit zeros.
-	Given         bool `protobuf:"varint,6,opt,name=given,proto3" json:"given,omitempty"`
+	Given bool `protobuf:"varint,6,opt,name=given,proto3" json:"given,omitempty"`
+	// The names that the field had in earlier versions. Without one, a deploy takes a new name for a reused number.
+	FormerNames   []string `protobuf:"bytes,7,rep,name=former_names,json=formerNames,proto3" json:"former_names,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -181,6 +183,59 @@ func (x *Field) GetGiven() bool {
 	return false
 }
 
+func (x *Field) GetFormerNames() []string {
+	if x != nil {
+		return x.FormerNames
+	}
+	return nil
+}
+
+// Value describes one value of an enum that is stored as a number.
+type Value struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in Field.
+	FormerNames   []string `protobuf:"bytes,1,rep,name=former_names,json=formerNames,proto3" json:"former_names,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Value) Reset() {
+	*x = Value{}
+	mi := &file_writ_schema_v1_options_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Value) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Value) ProtoMessage() {}
+
+func (x *Value) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_schema_v1_options_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Value.ProtoReflect.Descriptor instead.
+func (*Value) Descriptor() ([]byte, []int) {
+	return file_writ_schema_v1_options_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Value) GetFormerNames() []string {
+	if x != nil {
+		return x.FormerNames
+	}
+	return nil
+}
+
 // Member is one value of an enum that is stored as a string.
 type Member struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -195,7 +250,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_writ_schema_v1_options_proto_msgTypes[1]
+	mi := &file_writ_schema_v1_options_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -207,7 +262,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_schema_v1_options_proto_msgTypes[1]
+	mi := &file_writ_schema_v1_options_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -220,7 +275,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_writ_schema_v1_options_proto_rawDescGZIP(), []int{1}
+	return file_writ_schema_v1_options_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Member) GetValue() string {
@@ -254,6 +309,14 @@ var file_writ_schema_v1_options_proto_extTypes = []protoimpl.ExtensionInfo{
 		Filename:      "writ/schema/v1/options.proto",
 	},
 	{
+		ExtendedType:  (*descriptorpb.EnumValueOptions)(nil),
+		ExtensionType: (*Value)(nil),
+		Field:         77418,
+		Name:          "writ.schema.v1.value",
+		Tag:           "bytes,77418,opt,name=value",
+		Filename:      "writ/schema/v1/options.proto",
+	},
+	{
 		ExtendedType:  (*descriptorpb.FileOptions)(nil),
 		ExtensionType: (*bool)(nil),
 		Field:         77418,
@@ -271,27 +334,38 @@ var (
 	E_Field = &file_writ_schema_v1_options_proto_extTypes[0]
 )
 
+// Extension fields to descriptorpb.EnumValueOptions.
+var (
+	// For example: GOLD = 1 [(writ.schema.v1.value).former_names = "PREMIUM"];
+	//
+	// optional writ.schema.v1.Value value = 77418;
+	E_Value = &file_writ_schema_v1_options_proto_extTypes[1]
+)
+
 // Extension fields to descriptorpb.FileOptions.
 var (
 	// A worker library sets this if it writes the field options. In a file of an older library, a string without
 	// options may have any type.
 	//
 	// optional bool declares_types = 77418;
-	E_DeclaresTypes = &file_writ_schema_v1_options_proto_extTypes[1]
+	E_DeclaresTypes = &file_writ_schema_v1_options_proto_extTypes[2]
 )
 
 var File_writ_schema_v1_options_proto protoreflect.FileDescriptor
 
 const file_writ_schema_v1_options_proto_rawDesc = "" +
 	"\n" +
-	"\x1cwrit/schema/v1/options.proto\x12\x0ewrit.schema.v1\x1a google/protobuf/descriptor.proto\"\xd9\x01\n" +
+	"\x1cwrit/schema/v1/options.proto\x12\x0ewrit.schema.v1\x1a google/protobuf/descriptor.proto\"\xfc\x01\n" +
 	"\x05Field\x12(\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x14.writ.schema.v1.TypeR\x04type\x120\n" +
 	"\amembers\x18\x02 \x03(\v2\x16.writ.schema.v1.MemberR\amembers\x12\x18\n" +
 	"\adefault\x18\x03 \x01(\tR\adefault\x12\x1a\n" +
 	"\brequired\x18\x04 \x01(\bR\brequired\x12(\n" +
 	"\x10default_if_unset\x18\x05 \x01(\bR\x0edefaultIfUnset\x12\x14\n" +
-	"\x05given\x18\x06 \x01(\bR\x05given\"a\n" +
+	"\x05given\x18\x06 \x01(\bR\x05given\x12!\n" +
+	"\fformer_names\x18\a \x03(\tR\vformerNames\"*\n" +
+	"\x05Value\x12!\n" +
+	"\fformer_names\x18\x01 \x03(\tR\vformerNames\"a\n" +
 	"\x06Member\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\tR\x05value\x12!\n" +
 	"\fformer_names\x18\x02 \x03(\tR\vformerNames\x12\x1e\n" +
@@ -305,7 +379,8 @@ const file_writ_schema_v1_options_proto_rawDesc = "" +
 	"\x04DATE\x10\x03\x12\x10\n" +
 	"\fSAFE_INTEGER\x10\x04\x12\b\n" +
 	"\x04JSON\x10\x05:L\n" +
-	"\x05field\x12\x1d.google.protobuf.FieldOptions\x18\xea\xdc\x04 \x01(\v2\x15.writ.schema.v1.FieldR\x05field:E\n" +
+	"\x05field\x12\x1d.google.protobuf.FieldOptions\x18\xea\xdc\x04 \x01(\v2\x15.writ.schema.v1.FieldR\x05field:P\n" +
+	"\x05value\x12!.google.protobuf.EnumValueOptions\x18\xea\xdc\x04 \x01(\v2\x15.writ.schema.v1.ValueR\x05value:E\n" +
 	"\x0edeclares_types\x12\x1c.google.protobuf.FileOptions\x18\xea\xdc\x04 \x01(\bR\rdeclaresTypesB$Z\"writ/proto/writ/schema/v1;schemav1b\x06proto3"
 
 var (
@@ -321,24 +396,28 @@ func file_writ_schema_v1_options_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_schema_v1_options_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_writ_schema_v1_options_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_writ_schema_v1_options_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
 var file_writ_schema_v1_options_proto_goTypes = []any{
-	(Type)(0),                         // 0: writ.schema.v1.Type
-	(*Field)(nil),                     // 1: writ.schema.v1.Field
-	(*Member)(nil),                    // 2: writ.schema.v1.Member
-	(*descriptorpb.FieldOptions)(nil), // 3: google.protobuf.FieldOptions
-	(*descriptorpb.FileOptions)(nil),  // 4: google.protobuf.FileOptions
+	(Type)(0),                             // 0: writ.schema.v1.Type
+	(*Field)(nil),                         // 1: writ.schema.v1.Field
+	(*Value)(nil),                         // 2: writ.schema.v1.Value
+	(*Member)(nil),                        // 3: writ.schema.v1.Member
+	(*descriptorpb.FieldOptions)(nil),     // 4: google.protobuf.FieldOptions
+	(*descriptorpb.EnumValueOptions)(nil), // 5: google.protobuf.EnumValueOptions
+	(*descriptorpb.FileOptions)(nil),      // 6: google.protobuf.FileOptions
 }
 var file_writ_schema_v1_options_proto_depIdxs = []int32{
 	0, // 0: writ.schema.v1.Field.type:type_name -> writ.schema.v1.Type
-	2, // 1: writ.schema.v1.Field.members:type_name -> writ.schema.v1.Member
-	3, // 2: writ.schema.v1.field:extendee -> google.protobuf.FieldOptions
-	4, // 3: writ.schema.v1.declares_types:extendee -> google.protobuf.FileOptions
-	1, // 4: writ.schema.v1.field:type_name -> writ.schema.v1.Field
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	4, // [4:5] is the sub-list for extension type_name
-	2, // [2:4] is the sub-list for extension extendee
+	3, // 1: writ.schema.v1.Field.members:type_name -> writ.schema.v1.Member
+	4, // 2: writ.schema.v1.field:extendee -> google.protobuf.FieldOptions
+	5, // 3: writ.schema.v1.value:extendee -> google.protobuf.EnumValueOptions
+	6, // 4: writ.schema.v1.declares_types:extendee -> google.protobuf.FileOptions
+	1, // 5: writ.schema.v1.field:type_name -> writ.schema.v1.Field
+	2, // 6: writ.schema.v1.value:type_name -> writ.schema.v1.Value
+	7, // [7:7] is the sub-list for method output_type
+	7, // [7:7] is the sub-list for method input_type
+	5, // [5:7] is the sub-list for extension type_name
+	2, // [2:5] is the sub-list for extension extendee
 	0, // [0:2] is the sub-list for field type_name
 }
 
@@ -353,8 +432,8 @@ func file_writ_schema_v1_options_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_schema_v1_options_proto_rawDesc), len(file_writ_schema_v1_options_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   2,
-			NumExtensions: 2,
+			NumMessages:   3,
+			NumExtensions: 3,
 			NumServices:   0,
 		},
 		GoTypes:           file_writ_schema_v1_options_proto_goTypes,

@@ -44,6 +44,37 @@ func TestDeployListsWhatVendorsAndRoutesWouldMiss(t *testing.T) {
 	})
 }
 
+func TestDeployRefusesLossesOfData(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		r := &callRig{t: t, Cluster: nodetest.Start(t, 1, account.Kinds, withAPI)}
+		const fields, window = `int64 bonus = 2; enum Tier { BASIC = 0; } optional Tier tier = 3;`, `"window": "604800s",`
+		deploy := func(fields, options string) string {
+			return "deploy --min-workers 0 --file " + r.file(strings.Replace(refundsManifest(fields, true), `"name":"refund",`, `"name":"refund",`+options, 1))
+		}
+		renamed := func(old, name string) string { return strings.Replace(fields, old, name, 1) }
+		r.writ(deploy(renamed("bonus", "draft"), `"expire_idle": "604800s",`), "exit 0")
+		r.writ(deploy(fields, ""), "exit 0") // nothing is stored yet
+		r.writ(deploy(fields, window), "exit 0")
+		r.writ(`entities repair --entity refund/a --if-version 0 --state {"bonus":500}`, "exit 0")
+		r.DefineSources(credentialsOf(t).Sources(t, `{"bank": {"webhook": {"secret": "secret:bank", "retry_horizon": "1h"}}}`))
+
+		r.writ(deploy(renamed("bonus", "debt"), window), "exit 1", `declare "bonus" as its former name`)
+		r.writ(deploy(renamed("BASIC", "BANNED"), window), "exit 1", `declare "BASIC" as its former name`)
+		r.writ(deploy(fields, window+`"expire_idle": "604800s",`), "exit 1", "idle for that long are deleted")
+		r.writ(deploy(fields, `"window": "7200s",`), "exit 1", "window shrinks")
+		keyed := strings.Replace(refundsManifest(fields, true), `{\"id\"`, `{\"idempotency_key\": \"/charge\", \"id\"`, 1)
+		r.writ("deploy --min-workers 0 --file "+r.file(strings.Replace(keyed, `"name":"refund",`, `"name":"refund",`+window, 1)), "exit 1", "executed again")
+
+		r.writ(deploy(fields, ""), "exit 0", "window shrinks") // back to the previous version
+		r.writ(deploy(renamed("bonus = 2", `credit = 2 [(writ.schema.v1.field).former_names = "bonus"]`), ""), "exit 0")
+		r.writ(deploy(fields, ""), "exit 0")
+		r.writ(deploy(renamed("BASIC = 0", `FREE = 0 [(writ.schema.v1.value).former_names = "BASIC"]`), ""), "exit 0")
+		r.writ(deploy(fields, ""), "exit 0")
+		r.writ(deploy(renamed("bonus", "debt"), "")+" --force", "exit 0")
+		r.writ(deploy(fields, ""), "exit 0")
+	})
+}
+
 func TestRequestsHaveTheirZeros(t *testing.T) {
 	virtual.Test(t, func(t *testing.T) {
 		r, bodies := newCallRig(t, 1, nil), make(chan string, 2)
