@@ -119,7 +119,7 @@ func Start(starting context.Context, cfg Config) (*Node, error) {
 	n.failures = codefailure.NewLog(cfg.ID, func() time.Time { return n.local.Clocks.ClusterTime() })
 	n.workers = n.newWorkers()
 	n.local = &localnode.Node{
-		ID: cfg.ID, Dir: cfg.Dir, Registry: registry, Log: cfg.Logger,
+		ID: cfg.ID, Dir: cfg.Dir, Registry: registry, Log: cfg.Logger, Window: cfg.Window,
 		InitialNodes: len(cfg.InitialNodes), MaxUnflushed: cfg.Limits.Store.Unflushed,
 		Memory: heap.NewBudget(cfg.Caps.Memory, cfg.Logger), Clocks: cfg.watchClock(), Tasks: task.NewRunner(cfg.Logger),
 	}

@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"writ/actors/entity"
 	"writ/actors/sink"
@@ -31,6 +32,8 @@ type Node struct {
 	InitialNodes int
 	// MaxUnflushed is the size of a shard's unflushed data above which commands are refused.
 	MaxUnflushed int64
+	// Window is the value of --window, or 0.
+	Window time.Duration
 
 	Clocks             *clockwatch.Monitor
 	Identity           *cluster.Identity
