@@ -18,6 +18,9 @@ x-environment: &environment
   WRIT_CLUSTER: compose
   WRIT_DIR: /data
   WRIT_HTTP_API: "on"
+  # For a throwaway cluster: it forms by itself, and listens in its containers without TLS or tokens.
+  WRIT_INIT: "true"
+  WRIT_INSECURE: "true"
   WRIT_INITIAL_NODES: n1,n2,n3
   WRIT_JOIN: n1:7402,n2:7402,n3:7402
   # Taken from the shell of "docker-compose up"; not set there: no encryption.

@@ -4,16 +4,16 @@
 #
 #   kubectl apply -k deploy/kubernetes
 #
+# Then form the cluster, once, with "writ cluster init".
 # After a later change, also run deploy/kubernetes/rollout. Kubernetes does not replace the pods.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [nodes.yaml, network.yaml, backup.yaml]
 images:
   - {name: writ, newName: writ, newTag: dev}
-# After a restore, uncomment these lines, so that the nodes use the new claims, and form no new cluster.
+# After a restore, uncomment these lines, so that the nodes use the new claims.
 #patches:
 #  - target: {kind: StatefulSet}
 #    patch: |
 #      - {op: replace, path: /spec/volumeClaimTemplates/0/metadata/name, value: restored}
-#      - {op: add, path: /spec/template/spec/containers/0/env/-, value: {name: WRIT_JOIN_ONLY, value: "true"}}
 #      - {op: replace, path: /spec/template/spec/containers/0/volumeMounts/0/name, value: restored}

@@ -511,12 +511,6 @@ groups:
         annotations:
           runbook: docs/operate/alerts.md#writissuerkeysstale
           summary: Node {{ $labels.instance }} cannot refresh the keys of the issuer {{ $labels.issuer }}
-      - alert: WritRuleTooWide
-        expr: max by (job, namespace, cluster) (writ_problem{code="rule_too_wide"}) > 0
-        labels: {severity: ticket}
-        annotations:
-          runbook: docs/operate/alerts.md#writruletoowide
-          summary: A rule in the issuers file admits strangers
       - alert: WritNodeExposed
         expr: writ_security_exposed == 1
         labels: {severity: ticket}
@@ -542,7 +536,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           runbook: docs/operate/alerts.md#writtenantrefused
-          summary: Calls of tenant {{ $labels.tenant }} keep being refused as overloaded
+          summary: Calls of {{ with $labels.tenant }}tenant {{ . }}{{ else }}a tenant{{ end }} keep being refused as overloaded
   - name: writ-sources
     rules:
       - alert: WritSourceStopped

@@ -488,15 +488,7 @@ tests:
       - {series: 'writ_security_half_changed{instance="n1"}', values: 1x70}
       - {series: 'writ_issuer_refresh_failing{instance="n1",issuer="corp"}', values: 1x70}
       - {series: 'writ_issuer_refresh_failing{instance="n2",issuer="corp"}', values: '1x3 0x66'}
-      - {series: 'writ_problem{instance="n1",code="rule_too_wide",subject="node n1"}', values: 1x70}
     alert_rule_test:
-      - eval_time: 1m
-        alertname: WritRuleTooWide
-        exp_alerts:
-          - exp_labels: {severity: ticket}
-            exp_annotations:
-              runbook: docs/operate/alerts.md#writruletoowide
-              summary: A rule in the issuers file admits strangers
       - eval_time: 6m
         alertname: WritIssuerKeysStale
         exp_alerts:

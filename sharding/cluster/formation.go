@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/base/util/longlock"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -31,6 +32,8 @@ type FormationConfig struct {
 	// Configured reports whether this node's meta replica has received a Raft configuration, which proves
 	// that the cluster is formed. It may be nil.
 	Configured func() bool
+	// Init lets the first initial node form a new cluster without a call of [Formation.Init].
+	Init bool
 	// CannotFound, if not nil, says why this node must not take part in forming a new cluster.
 	// The node can still join an existing one.
 	CannotFound error
@@ -62,6 +65,7 @@ type Formation struct {
 	list     []string // sorted
 	listHash string   // hex
 	notice   *notice
+	stepping longlock.Mutex // held during a step, and during Init
 }
 
 // NewFormation validates the list of initial nodes and returns a Formation. It fails if the node has already
@@ -130,6 +134,8 @@ func (f *Formation) Run(ctx context.Context) (Formed, error) {
 
 // step makes one attempt to advance the formation.
 func (f *Formation) step(ctx context.Context) (formed Formed, done bool, err error) {
+	f.stepping.Lock()
+	defer f.stepping.Unlock()
 	r := f.config.Identity.snapshot()
 	switch {
 	case r.rejoins():
@@ -163,48 +169,104 @@ func (f *Formation) obstacle() string {
 // cluster id.
 func (f *Formation) first(name string) bool { return len(f.list) > 0 && f.list[0] == name }
 
-// begin starts forming a cluster. It runs on the first of the initial nodes, as long as that node has no
-// cluster id. The node's disk may have been wiped, so begin generates a cluster id only after every other
-// initial node has said that it belongs to no cluster. If one of them has already promised to form a cluster
-// with the same list, begin reuses that cluster's id.
-func (f *Formation) begin(ctx context.Context, r identityRecord) (bool, error) {
-	answers := f.ask(ctx, &nodev1.PromiseRequest{From: r.Name})
-	var waiting []string
-	promised := ""
-	for _, a := range answers {
+// census is what the first of the initial nodes has learned about the others.
+type census struct {
+	existing string   // the id of a cluster that exists already
+	promised string   // the id of a cluster that a node has promised to form with the same list
+	waiting  []string // why nodes cannot take part
+}
+
+// takeCensus asks the other initial nodes whether they belong to a cluster. It changes nothing.
+func (f *Formation) takeCensus(ctx context.Context, r identityRecord) (c census) {
+	for _, a := range f.ask(ctx, &nodev1.PromiseRequest{From: r.Name}) {
 		bound := boundTo(a.err)
 		switch {
 		case a.err == nil:
 		case bound.state == boundMember:
-			return f.join(ctx, r, bound.clusterID)
-		case bound.state == boundPromised && bound.listHash == f.listHash && (promised == "" || promised == bound.clusterID):
-			promised = bound.clusterID
+			return census{existing: bound.clusterID}
+		case bound.state == boundPromised && bound.listHash == f.listHash && (c.promised == "" || c.promised == bound.clusterID):
+			c.promised = bound.clusterID
 		default:
-			waiting = append(waiting, a.problem())
+			c.waiting = append(c.waiting, a.problem())
 		}
 	}
-	if id := f.elsewhere(""); id != "" {
-		return f.join(ctx, r, id)
-	}
-	if len(waiting) > 0 {
-		f.notice.set("forming a cluster: waiting for " + strings.Join(waiting, "; ") + cmp.Or(f.obstacle(), networkHint))
-		return false, nil
-	}
-	if f.config.CannotFound != nil {
+	c.existing = f.elsewhere("")
+	return c
+}
+
+// initHint says what to do about nodes without data.
+const initHint = `for a new cluster, run "writ cluster init"; otherwise start the nodes on their data directories, or restore a backup`
+
+// begin runs on the first of the initial nodes, as long as that node has no cluster id. The node's disk may have been
+// wiped, so it joins a cluster that exists. With FormationConfig.Init, it forms one if all initial nodes are empty.
+func (f *Formation) begin(ctx context.Context, r identityRecord) (bool, error) {
+	switch c := f.takeCensus(ctx, r); {
+	case c.existing != "":
+		return f.join(ctx, r, c.existing)
+	case len(c.waiting) > 0:
+		f.notice.set("forming a cluster: waiting for " + strings.Join(c.waiting, "; ") + cmp.Or(f.obstacle(), networkHint))
+	case f.config.CannotFound != nil:
 		return false, f.config.CannotFound
-	}
-	if promised == "" {
-		id, err := randomHex()
-		if err != nil {
+	case !f.config.Init:
+		f.notice.set("no initial node has data: " + initHint)
+	default:
+		if err := f.decide(c); err != nil {
 			return false, err
 		}
-		promised = id
+		return f.collect(ctx, f.config.Identity.snapshot())
 	}
-	if err := f.config.Identity.promise(promised, f.listHash); err != nil {
-		return false, err
+	return false, nil
+}
+
+// decide binds the first node to a new cluster. It reuses an id that another node has already promised to form.
+func (f *Formation) decide(c census) error {
+	id, err := randomHex()
+	if err != nil {
+		return err
 	}
-	f.config.Logger.Info("forming a cluster", slog.String("cluster", promised), slog.String("nodes", strings.Join(f.list, ",")))
-	return f.collect(ctx, f.config.Identity.snapshot())
+	id = cmp.Or(c.promised, id)
+	if err := f.config.Identity.promise(id, f.listHash); err != nil {
+		return err
+	}
+	f.config.Logger.Info("forming a cluster", slog.String("cluster", id), slog.String("nodes", strings.Join(f.list, ",")))
+	return nil
+}
+
+// Founder returns the node that must answer [Formation.Init]: this one if it knows a cluster or has no list of initial
+// nodes, and otherwise the first of that list.
+func (f *Formation) Founder() string {
+	if r := f.config.Identity.snapshot(); r.ClusterID != "" || len(f.list) == 0 || f.elsewhere("") != "" {
+		return r.Name
+	}
+	return f.list[0]
+}
+
+// Init decides to form a new cluster if all initial nodes answer and are empty. [Formation.Run] then forms it. Init
+// changes nothing if a cluster exists, and leaves nothing behind if it fails.
+func (f *Formation) Init(ctx context.Context, dryRun bool) (*nodev1.InitResponse, error) {
+	f.stepping.Lock()
+	defer f.stepping.Unlock()
+	r := f.config.Identity.snapshot()
+	if id := cmp.Or(r.ClusterID, f.elsewhere("")); id != "" {
+		return &nodev1.InitResponse{ClusterId: id}, nil
+	}
+	if !f.first(r.Name) {
+		return nil, entity.Errorf(entity.Invalid, "node %s is not the first of its --initial-nodes: give all initial nodes the same list, and ask one of them", r.Name)
+	}
+	c := f.takeCensus(ctx, r)
+	switch {
+	case c.existing != "":
+		return &nodev1.InitResponse{ClusterId: c.existing}, nil
+	case len(c.waiting) > 0:
+		return nil, entity.Errorf(entity.NotExecuted, "every initial node must answer and be empty: waiting for %s%s", strings.Join(c.waiting, "; "), networkHint)
+	case f.config.CannotFound != nil:
+		return nil, entity.Errorf(entity.Invalid, "%v", f.config.CannotFound)
+	case !dryRun:
+		if err := f.decide(c); err != nil {
+			return nil, err
+		}
+	}
+	return &nodev1.InitResponse{ClusterId: f.config.Identity.ClusterID(), Created: true, Nodes: f.list}, nil
 }
 
 // collect asks every other initial node to promise that it will form this cluster and no other. When all have

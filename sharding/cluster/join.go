@@ -32,6 +32,8 @@ func (f *Formation) joinAny(ctx context.Context, r identityRecord) (bool, error)
 		for id := range clusters {
 			return f.join(ctx, r, id)
 		}
+	case f.listed(r.Name) && !f.config.Init && f.unseen() == "":
+		f.notice.set("no initial node has announced a cluster: " + initHint)
 	case f.listed(r.Name):
 		f.notice.set(fmt.Sprintf("forming a cluster: waiting for node %s, the first of %s%s", f.list[0], strings.Join(f.list, ","), f.unseen()+cmp.Or(f.obstacle(), networkHint)))
 	default:

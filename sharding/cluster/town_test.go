@@ -54,7 +54,7 @@ func (c *citizen) start() {
 	c.id = openIdentity(c.town.t, c.dir, c.name)
 	c.err = nil
 	f, err := NewFormation(FormationConfig{
-		Identity: c.id, InitialNodes: c.list, Directory: c, Peers: c,
+		Identity: c.id, InitialNodes: c.list, Init: true, Directory: c, Peers: c,
 		Configured: func() bool { return c.configured },
 		Logger:     slog.New(slog.NewTextHandler(&c.log, nil)),
 	})

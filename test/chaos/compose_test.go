@@ -126,7 +126,7 @@ func TestComposeImageAlone(t *testing.T) {
 	beside(t)
 	_, c := prepareCompose(t, ComposeConfig{})
 	id, err := c.docker(t.Context(), strings.Fields("run -d --network none "+c.image()+
-		" serve --id n1 --cluster c --initial-nodes n1 --shards 1 --advertise 127.0.0.1 --http :8080")...)
+		" serve --id n1 --cluster c --initial-nodes n1 --init --insecure --shards 1 --advertise 127.0.0.1 --http :8080")...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -193,7 +193,7 @@ func (w *world) tryStart(m *machine) error {
 	mount := w.path(w.newCause("mount"))
 	w.must(os.Symlink(".", mount))
 	config := node.Config{
-		ID: m.name, Dir: mount + strings.TrimPrefix(m.dir, w.dir), InitialNodes: m.initialNodes, Caps: node.Caps{Memory: memoryBudget},
+		ID: m.name, Dir: mount + strings.TrimPrefix(m.dir, w.dir), InitialNodes: m.initialNodes, Init: true, Insecure: true, Caps: node.Caps{Memory: memoryBudget},
 		FreeMin: 1 << 20, DeadNodeGrace: drawn(w, "dead node grace", 5*time.Minute, 10*time.Second, 30*time.Second),
 		Cluster: "combined", Shards: uint32(w.tree), Join: w.addresses(gossipPortNumber),
 		GRPC: m.address(grpcPort), HTTP: m.address(httpPort), Gossip: m.address(gossipPortNumber), Raft: m.address(raftPort),

@@ -46,7 +46,7 @@ func TestRestoreFromS3(t *testing.T) {
 		}}
 	}
 	serve := func() *process.Process {
-		p := processtest.Start(t, writ(node.Args("--shards", "2")...))
+		p := processtest.Start(t, writ(node.Args("--init", "--shards", "2")...))
 		must(t, wait.Poll(within(t), "the node", node.Ready))
 		return p
 	}

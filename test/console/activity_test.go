@@ -7,7 +7,7 @@ import (
 
 func TestActivityAndNetwork(t *testing.T) {
 	t.Parallel()
-	nodes := start(t, 3, "--tokens", file(t, tokens))
+	nodes := start(t, 3, "--tokens", tokenFile(t))
 	n, b := nodes[0], newTab(t, nodes[0])
 	n.writ(t, "lanes", "pause", "--destination", "statement/all", "--yes") // so that events wait
 	b.enter("Token", "viewer-token")

@@ -15,7 +15,7 @@ import (
 
 func TestTheApplication(t *testing.T) {
 	t.Parallel()
-	n := start(t, 1, "--tokens", file(t, tokens))[0]
+	n := start(t, 1, "--tokens", tokenFile(t))[0]
 	hostile := markup + strings.Repeat("W", 60)
 	line := func(kind, id, key string, amount int, reference string) string {
 		return fmt.Sprintf(`{"kind": %q, "id": %q, "key": %q, "command": {"@type": "writ.account.v1.Deposit", "amount_minor": %d, "currency": "EUR", "reference": %q}}`+"\n", kind, id, key, amount, reference)
@@ -118,7 +118,7 @@ func TestTheApplication(t *testing.T) {
 func TestProblemsOfASource(t *testing.T) {
 	t.Parallel()
 	secrets := filepath.Dir(file(t, "MDEyMzQ1Njc4OWFiY2RlZg=="))
-	n := start(t, 1, "--tokens", file(t, tokens), "--secrets", secrets)[0]
+	n := start(t, 1, "--tokens", tokenFile(t), "--secrets", secrets)[0]
 	define := func(id string) {
 		n.writ(t, "sources", "set", "--yes", "-f", file(t, `{"shop": {"webhook": {"secret": "secret:file", "retry_horizon": "1h"},
 			"routes": {"*": {"kind": "diary", "command": "Deposit", "id": "`+id+`"}}}}`))

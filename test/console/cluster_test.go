@@ -12,6 +12,7 @@ import (
 
 	"writ/internal/tools/process"
 	"writ/internal/tools/process/processtest"
+	"writ/test/helpers/secured"
 )
 
 const (
@@ -31,6 +32,11 @@ func must[T any](v T, err error) T {
 		panic(err)
 	}
 	return v
+}
+
+func tokenFile(t *testing.T) string {
+	t.Helper()
+	return file(t, string(secured.Hashed(tokens)))
 }
 
 func file(t *testing.T, text string) string {

@@ -17,7 +17,7 @@ const markup = `<img src=x onerror=alert(1)><b>&amp;"'#?%2F/..`
 // One cluster goes through a bad day: each step needs what the ones before have left.
 func TestABadDay(t *testing.T) {
 	t.Parallel()
-	nodes := start(t, 3, "--tokens", file(t, tokens))
+	nodes := start(t, 3, "--tokens", tokenFile(t))
 	n, b := nodes[0], newTab(t, nodes[0])
 	b.look("sign-in", "This cluster requires a token")
 	b.enter("Token", "wrong")

@@ -11,7 +11,7 @@ import (
 // A developer finds the line at which a handler has failed, starting from the overview.
 func TestFailures(t *testing.T) {
 	t.Parallel()
-	n := start(t, 1, "--tokens", file(t, tokens))[0]
+	n := start(t, 1, "--tokens", tokenFile(t))[0]
 	before, _, _ := strings.Cut(string(must(os.ReadFile("../helpers/consolenode/main.go"))), "panic(")
 	line := fmt.Sprint("consolenode/main.go:", strings.Count(before, "\n")+1)
 	for range 2 {

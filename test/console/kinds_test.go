@@ -12,7 +12,7 @@ import (
 // An operator who knows nothing finds the slow step and the declined cards.
 func TestKinds(t *testing.T) {
 	t.Parallel()
-	n := startNamed(t, "shop", 1, "--tokens", file(t, tokens))[0]
+	n := startNamed(t, "shop", 1, "--tokens", tokenFile(t))[0]
 	vendor := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch key := r.Header.Get("Idempotency-Key"); {
 		case key == "charge/4" || key == "charge/9":

@@ -10,7 +10,7 @@ import (
 
 func TestSagas(t *testing.T) {
 	t.Parallel()
-	n := startNamed(t, "shop", 1, "--tokens", file(t, tokens))[0]
+	n := startNamed(t, "shop", 1, "--tokens", tokenFile(t))[0]
 	vendor := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.Header.Get("Idempotency-Key") {
 		case "charge/lost":

@@ -21,7 +21,7 @@ func TestTokenWithoutARuleLeadsBackToTheForm(t *testing.T) {
 	t.Parallel()
 	provider := issuer.Start(t, issuer.Options{})
 	issuers := provider.File(`{"when": {"sub": "support"}, "tenant": "default", "may": ["view"]}`)
-	b := newTab(t, start(t, 1, "--tokens", file(t, tokens), "--issuers", file(t, issuers), "--http-api", "on")[0])
+	b := newTab(t, start(t, 1, "--tokens", tokenFile(t), "--issuers", file(t, issuers), "--http-api", "on")[0])
 	b.enter("Token", provider.Token("visitor", time.Hour, nil))
 	b.see("no rule in the issuers file matches", "This cluster requires a token")
 	b.enter("Token", provider.Token("support", time.Hour, nil))
@@ -41,7 +41,7 @@ func TestBehindOAuth2Proxy(t *testing.T) {
 	}
 	authority := certs.NewAuthority()
 	ca, pair := file(t, authority.Cert), authority.Issue("writ-node", time.Hour)
-	n := start(t, 1, "--tokens", file(t, tokens), "--issuers", file(t, provider.Example("issuers.json")), "--http-api", "on",
+	n := start(t, 1, "--tokens", tokenFile(t), "--issuers", file(t, provider.Example("issuers.json")), "--http-api", "on",
 		"--tls-ca", ca, "--tls-cert", file(t, pair.Cert), "--tls-key", file(t, pair.Key))[0]
 	n.writ(t, "lanes", "pause", "--destination", "account/nobody", "--yes", "--ca", ca)
 	startProxy(t, provider, n, ca)

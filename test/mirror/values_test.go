@@ -13,6 +13,7 @@ import (
 	"writ/actors/entity"
 	"writ/cmd/node/node"
 	testingv1 "writ/proto/writ/testing/v1"
+	"writ/test/helpers/secured"
 )
 
 const orders entity.Name[*testingv1.Order] = "order"
@@ -32,7 +33,7 @@ func orderKinds() []entity.Definer {
 
 func TestTokensValuesAndMistakes(t *testing.T) {
 	tokens := filepath.Join(t.TempDir(), "tokens.json")
-	if err := os.WriteFile(tokens, []byte(`{"admin": {"tenant": "a", "admin": true, "tenants": ["*"]},
+	if err := os.WriteFile(tokens, secured.Hashed(`{"admin": {"tenant": "a", "admin": true, "tenants": ["*"]},
 		"one": {"tenant": "a", "may": ["read"]}, "two": {"tenant": "a", "may": ["read"], "tenants": ["c"]}}`), 0o600); err != nil {
 		t.Fatal(err)
 	}

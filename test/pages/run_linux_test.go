@@ -3,6 +3,7 @@ package pages_test
 import (
 	"cmp"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -56,8 +57,9 @@ func TestPages(t *testing.T) {
 }
 
 const (
-	tutorial   = "docs/start/tutorial.md"
-	quickStart = "docs/start/quick.md"
+	tutorial    = "docs/start/tutorial.md"
+	quickStart  = "docs/start/quick.md"
+	clusterPage = "docs/operate/cluster.md"
 	// afterQuickStart starts containers in the clone of the quick start.
 	afterQuickStart = "docs/start/grow.md"
 )
@@ -124,9 +126,13 @@ func (r *reader) prepare(t *testing.T, blocks []pages.Block) {
 	case slices.ContainsFunc(blocks, func(b pages.Block) bool { return b.Machine != "" }):
 		r.hosts(t, blocks)
 		switch r.page {
+		case clusterPage:
+			r.giveCredentials(t)
 		case "docs/operate/restore.md":
+			r.giveCredentials(t)
 			r.block(t, pages.Block{Text: beforeRestore})
 		case "docs/operate/nodes.md", "docs/operate/upgrade.md", "docs/operate/recover.md":
+			r.giveCredentials(t)
 			r.startCluster(t)
 		}
 	case r.page == tutorial, r.page == "docs/start/python.md", r.page == "docs/start/typescript.md": // they install the binary, but only on their machine
@@ -143,10 +149,27 @@ func (r *reader) prepare(t *testing.T, blocks []pages.Block) {
 	}
 }
 
+// giveCredentials takes the first two steps of the page that starts a cluster, on every machine.
+func (r *reader) giveCredentials(t *testing.T) {
+	t.Helper()
+	dir := filepath.Join(t.TempDir(), "writ-credentials")
+	create := exec.Command(r.program, "security", "init", "--dir", dir, "n1=host1", "n2=host2", "n3=host3", "n4=host4")
+	create.Dir = filepath.Dir(dir)
+	if out, err := create.CombinedOutput(); err != nil {
+		t.Fatalf("create the credentials: %v: %s", err, out)
+	}
+	for name, m := range r.machines {
+		if err := os.CopyFS(filepath.Join(m.dir, "writ-credentials"), os.DirFS(dir)); err != nil {
+			t.Fatal(err)
+		}
+		r.block(t, pages.Block{Machine: name, Text: "cp -r /pages/writ-credentials /data\n" + blocksOf(t, clusterPage)[0].Text})
+	}
+}
+
 // startCluster follows the page that starts a cluster on host1 to host3, and sends one command.
 func (r *reader) startCluster(t *testing.T) {
 	t.Helper()
-	for _, b := range append(blocksOf(t, "docs/operate/cluster.md"), pages.Block{Text: deposit}) {
+	for _, b := range append(blocksOf(t, clusterPage), pages.Block{Text: deposit}) {
 		r.block(t, b)
 	}
 }
@@ -157,6 +180,7 @@ const deposit = `writ submit --kind account --id alice --key order-1 --command D
 
 // beforeRestore leaves what the restore procedure starts from: a backup of a cluster that has stopped.
 const beforeRestore = `writ serve --id n1 --dir /data/n1 --cluster shop --initial-nodes n1 2>>/data/n1.log &
+writ cluster init --wait 60s
 writ health --wait 60s
 ` + deposit + `writ backup key /data/backup.key
 writ backup create --to /data/backups --key-file /data/backup.key

@@ -342,7 +342,7 @@ func startSecureNode(t *testing.T) secureNode {
 	own := authority.Issue("writ-node", time.Hour)
 	const anyPort = "127.0.0.1:0"
 	config := node.Config{
-		ID: "n1", Dir: filepath.Join(dir, "data"), Cluster: "secure", InitialNodes: []string{"n1"}, Shards: 1, Kinds: kinds(),
+		ID: "n1", Dir: filepath.Join(dir, "data"), Cluster: "secure", InitialNodes: []string{"n1"}, Init: true, Shards: 1, Kinds: kinds(),
 		GRPC: anyPort, HTTP: anyPort, Gossip: anyPort, Raft: anyPort, Logger: slog.New(slog.DiscardHandler),
 		TLS:       node.TLSConfig{Cert: write("cert", own.Cert), Key: write("key", own.Key), CA: write("ca", authority.Cert)},
 		GossipKey: "MDEyMzQ1Njc4OWFiY2RlZg==",

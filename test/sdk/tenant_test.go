@@ -26,7 +26,7 @@ func TestRetriesStayInTheirTenant(t *testing.T) {
 	}
 	t.Parallel()
 	dir := install(t)
-	tokens := map[string]secured.Entry{"token-a": {Tenant: "süd"}, "token-a2": {Tenant: "süd"}, "token-b": {Tenant: "nord"}}
+	tokens := map[string]secured.Entry{"the-token-of-shop-a": {Tenant: "süd"}, "the-token-of-shop-a2": {Tenant: "süd"}, "the-token-of-shop-b": {Tenant: "nord"}}
 	credentials := secured.New(t, secured.Options{Tokens: tokens})
 	credentials.Expect("reason=DENIED")
 	node, err := url.Parse(credentials.URL(credentials.Start(t, 1, account.Kinds).Addresses("n1").HTTP))
@@ -52,12 +52,12 @@ func TestRetriesStayInTheirTenant(t *testing.T) {
 			}
 			server := httptest.NewServer(proxy)
 			defer server.Close()
-			if err := os.WriteFile(file, []byte("token-a"), 0o600); err != nil {
+			if err := os.WriteFile(file, []byte("the-token-of-shop-a"), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			run := exec.CommandContext(t.Context(), program, filepath.Join(dir, script), file, script, "first", "token-a2", "token-b", "next")
+			run := exec.CommandContext(t.Context(), program, filepath.Join(dir, script), file, script, "first", "the-token-of-shop-a2", "the-token-of-shop-b", "next")
 			run.Env = append(os.Environ(), "WRIT_URL="+server.URL, "no_proxy=*")
-			const want = "first executed 1\ntoken-a2 replayed 2\ntoken-b unknown in süd\nnext executed 1\n"
+			const want = "first executed 1\nthe-token-of-shop-a2 replayed 2\nthe-token-of-shop-b unknown in süd\nnext executed 1\n"
 			if got, err := run.CombinedOutput(); err != nil || string(got) != want {
 				t.Errorf("got %v with:\n%s\nwant:\n%s", err, got, want)
 			}

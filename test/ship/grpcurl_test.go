@@ -13,7 +13,7 @@ func TestGrpcurlGuide(t *testing.T) {
 	t.Parallel()
 	sh, at := newShell(t), ownAddress()
 	node := process.Layout("c", sh.dir, []string{at + ":7400", at + ":7401", at + ":7402", at + ":7403"})[0]
-	serve(t, append([]string{program}, node.Args()...)...)
+	serve(t, append([]string{program}, node.Args("--init")...)...)
 	sh.run(t, `at=`+at+` PATH=$TREE/bin:$PATH; "$PROGRAM" health --wait 60s --http $at:7401
 		awk '/^grpcurl/,/localhost/' "$TREE/docs/guides/grpc.md" | sed s/localhost/$at/ >guide
 		for _ in 1 2; do bash -e guide || true; done # its last command is rejected

@@ -45,7 +45,8 @@ func TestKubernetes(t *testing.T) {
 
 	step("a corrected upgrade repairs an installation", func(t *testing.T) {
 		run(t, `fails upgrade --set 'extraArgs={--mistyped}' --set rollout.wait=1s
-			upgrade; kubectl logs job/writ-guard; kubectl logs job/writ-rollout; writ cluster nodes`, "not checked", "whose node does not run", "zone-2")
+			upgrade & writ cluster init --wait 10m --addr writ-0.writ-nodes:7400; wait $!
+			kubectl logs job/writ-guard; kubectl logs job/writ-rollout; writ cluster nodes`, "formed cluster", "not checked", "whose node does not run", "zone-2")
 	})
 	step("Prometheus verifies the certificate", func(t *testing.T) {
 		need(t, "curl")
@@ -92,6 +93,6 @@ func TestKubernetes(t *testing.T) {
 	})
 	step("empty volumes form no cluster in its place", func(t *testing.T) {
 		run(t, `kubectl delete statefulset writ --cascade=foreground; use_claim pruned; upgrade --no-hooks
-			await sh -c 'kubectl logs --previous writ-0 | grep -e --join-only'`)
+			await sh -c 'kubectl logs writ-0 | grep "no initial node has data"'`)
 	})
 }

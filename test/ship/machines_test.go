@@ -30,7 +30,7 @@ func TestMachines(t *testing.T) {
 			"$TREE/scripts/package" "$PROGRAM" packages; mv packages/*.deb writ.deb
 			"$PROGRAM" security init n1=host1 n2=host2 n3=host3
 			for n in 1 2 3; do await on host$n true; install_node $n; done
-			await_ready; writ security status --wait 5m`, "all nodes agree")
+			writ cluster init --wait 10m; await_ready; writ security status --wait 5m`, "all nodes agree")
 	})
 	step("schedule backups", func(t *testing.T) { run(t, "schedule_backups; await_archive") })
 

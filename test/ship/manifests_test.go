@@ -113,6 +113,22 @@ func TestDecodingIsStrict(t *testing.T) {
 	}
 }
 
+func TestChartFormsAClusterOnlyAtAnInstallation(t *testing.T) {
+	t.Parallel()
+	job := find[*batchv1.Job](t, render(t), "writ-init")
+	// "helm template" renders for a sync.
+	if hook := job.Annotations["helm.sh/hook"]; hook != "post-install" || job.Annotations["argocd.argoproj.io/hook"] != "Skip" || !*job.Spec.Suspend {
+		t.Errorf("the Job could run at a sync: %v", job)
+	}
+	for _, flags := range []string{"--is-upgrade", "--set restore.enabled=true,storage.claim=restored", "--set joinOnly=true"} {
+		text, err := helm(template(strings.Fields(flags)...))
+		check(t, err)
+		if strings.Contains(text, "writ-init") || strings.Contains(text, "--init\n") || strings.Contains(text, "WRIT_INIT") {
+			t.Errorf("with %s, the chart can form a cluster", flags)
+		}
+	}
+}
+
 func TestChartLints(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t)
@@ -141,7 +157,7 @@ func TestChartTakesEveryValue(t *testing.T) {
 		"registry.invalid/shop:v2", "name: pull", "replicas: 6", "--cluster=prod", "--shards=24", "GOGC", "8Gi", "--memory-max-mb=4096",
 		"3Ti", "storageClassName: fast", "name: restored", "--disk-max-mb=1048576", "serviceAccountName: role", "pool: db", "key: db",
 		"my-tls", "my-keys", "my-connectors", "port: 7401", "--schedule=30 2 * * *", "my-backup", "my-bucket", "name: watch",
-		"owner: ops", "tier: db", "runAsUser: 1234", "priorityClassName: high", "mountPath: /more", "--wait=1h", "my-rollout", "- writ-5", "WRIT_JOIN_ONLY",
+		"owner: ops", "tier: db", "runAsUser: 1234", "priorityClassName: high", "mountPath: /more", "--wait=1h", "my-rollout", "- writ-5",
 		"WRIT_NO_EXAMPLES", "--check-pods=6",
 	} {
 		if !strings.Contains(string(text), want) {
@@ -153,8 +169,8 @@ func TestChartTakesEveryValue(t *testing.T) {
 			t.Errorf("the manifests still have %q", unwanted)
 		}
 	}
-	if n := len(render(t, "backups.enabled=false", "networkPolicy.enabled=false", "rollout.enabled=false,rollout.guard=false")); n != 4 {
-		t.Errorf("without backups, the policy and the rollout there are %d objects, want two Services, the budget and the StatefulSet", n)
+	if n := len(render(t, "backups.enabled=false", "networkPolicy.enabled=false", "rollout.enabled=false,rollout.guard=false")); n != 5 {
+		t.Errorf("without backups, the policy and the rollout there are %d objects, want two Services, the budget, the StatefulSet and the Job that forms the cluster", n)
 	}
 	// A restore stops the old cluster, and its claim outlives the next upgrade of the release.
 	restore := render(t, "restore.enabled=true", "storage.claim=restored", "networkPolicy.enabled=false")

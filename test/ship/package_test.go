@@ -98,6 +98,7 @@ func runUnits(t *testing.T, sh *shell, addr string) {
 	settings := unit("Environment") + "\n" + sh.run(t, "sed s/127.0.0.1/"+addr+"/ "+unit("EnvironmentFile"))
 	sh.run(t, `"$PROGRAM" serve --help`, regexp.MustCompile(`WRIT_\w+`).FindAllString(settings, -1)...)
 	node := start(settings, unit("ExecStart"))
+	sh.run(t, `"$PROGRAM" cluster init --wait 60s --addr `+addr+":7400", "formed cluster")
 	sh.run(t, `"$PROGRAM" health --wait 60s --http `+addr+":7401")
 	check(t, node.Signal(syscall.SIGHUP)) // a reload
 	sh.run(t, deposit+" --addr "+addr+":7400", "executed")

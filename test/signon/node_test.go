@@ -226,18 +226,15 @@ func TestLockoutAlwaysWorks(t *testing.T) {
 	})
 }
 
-func TestWideRuleIsOnlyAWarning(t *testing.T) {
+func TestRuleThatAdmitsStrangersIsRefused(t *testing.T) {
 	virtual.Test(t, func(t *testing.T) {
 		c := start(t, 1, issuer.Options{})
-		view := c.Credentials.Token(secured.View)
-		if status := c.writ("n1", view, "cluster status --json"); strings.Contains(status.text, "rule_too_wide") {
-			t.Errorf("narrow rules are reported:\n%s", status.text)
-		}
+		c.Credentials.Expect("reason=DENIED")
 		noError(t, c.Credentials.SetIssuers(c.issuer.File(rules[0], `{"when": {"aud": "writ"}, "tenant": "acme"}`)))
 		c.pass(15 * time.Second)
-		c.writ("n1", view, "security status").has(t, 0, `warning: n1: rule 2 of the issuer "corp" admits strangers`)
-		c.writ("n1", view, "cluster status --json").has(t, 0, "rule_too_wide")
-		c.get("n1", c.token("anybody", "guests"), guestbook).has(t, http.StatusOK)
+		c.writ("n1", c.Credentials.Token(secured.View), "security status").has(t, 1, "rule 2: it tests only")
+		c.get("n1", c.token("anybody", "guests"), guestbook).has(t, http.StatusForbidden)
+		c.get("n1", c.token("alice", "shop"), guestbook).has(t, http.StatusOK)
 	})
 }
 

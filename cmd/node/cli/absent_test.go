@@ -60,7 +60,7 @@ func TestHealthFindsTheAddressOfServe(t *testing.T) {
 	file := filepath.Join(dir, "http-address")
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	args := strings.Fields("serve --id n7 --cluster c --initial-nodes n7 --shards 1 --grpc 127.0.0.1:0 --http 127.0.0.1:0 --gossip 127.0.0.1:0 --raft 127.0.0.1:0")
+	args := strings.Fields("serve --id n7 --cluster c --initial-nodes n7 --init --shards 1 --grpc 127.0.0.1:0 --http 127.0.0.1:0 --gossip 127.0.0.1:0 --raft 127.0.0.1:0")
 	ended := make(chan error, 1)
 	go func() {
 		ended <- run(ctx, append(args, "--dir", dir, "--address-file", file), account.Kinds(), streams{out: io.Discard, err: io.Discard})

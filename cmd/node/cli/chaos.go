@@ -205,7 +205,7 @@ func (c *chaosCommand) runNode(ctx context.Context, kinds definers, std streams)
 	serve := serveCommand{HeapFloorMB: 64}
 	log := serve.newLogger(std.err, n.ID, slog.LevelInfo)
 	_, err = serve.serve(ctx, node.Config{
-		ID: n.ID, Dir: n.Dir, Cluster: n.Cluster, GRPC: n.GRPC, HTTP: n.HTTP, Gossip: n.Gossip, Raft: n.Raft, InitialNodes: n.InitialNodes, Join: n.Join,
+		ID: n.ID, Dir: n.Dir, Cluster: n.Cluster, GRPC: n.GRPC, HTTP: n.HTTP, Gossip: n.Gossip, Raft: n.Raft, InitialNodes: n.InitialNodes, Init: true, Join: n.Join,
 		Web: node.WebConfig{API: "on"}, Caps: node.Caps{Memory: serve.limitMemory(log)}, Kinds: kinds, Secrets: c.Secrets, Logger: log,
 	})
 	return err

@@ -124,7 +124,7 @@ func clusterAt(t *testing.T, addrs ...string) *adminclient.Cluster {
 func withTokens(t *testing.T, tokens string) func(*node.Config) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "tokens.json")
-	noError(t, os.WriteFile(file, []byte(tokens), 0o600))
+	noError(t, os.WriteFile(file, secured.Hashed(tokens), 0o600))
 	return func(cfg *node.Config) {
 		cfg.Tokens, cfg.GossipKey = file, base64.StdEncoding.EncodeToString(make([]byte, 32))
 	}

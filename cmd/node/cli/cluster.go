@@ -17,6 +17,7 @@ import (
 
 // clusterCommand groups the subcommands that manage nodes and shards.
 type clusterCommand struct {
+	Init    clusterInitCommand    `cmd:"" calls:"node.v1.AdminService/Init" help:"Form a new cluster, once all initial nodes are running on empty data directories. It changes nothing in a cluster that exists."`
 	Status  clusterStatusCommand  `cmd:"" help:"Show the cluster's problems, nodes and shards."`
 	Nodes   clusterNodesCommand   `cmd:"" help:"List the nodes with their zones and states."`
 	Shards  clusterShardsCommand  `cmd:"" help:"List the shards with their replicas, leaders and hash ranges."`

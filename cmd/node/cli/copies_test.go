@@ -111,7 +111,7 @@ const stampsSpread = 8 * time.Second
 
 func (l *lab) tryStart(m *labMachine) (err error) {
 	cfg := node.Config{
-		ID: m.name, Dir: m.dir, Cluster: "shop", InitialNodes: l.initial, Shards: 2, FreeMin: 1 << 20, Kinds: account.Kinds(),
+		ID: m.name, Dir: m.dir, Cluster: "shop", InitialNodes: l.initial, Init: true, Shards: 2, FreeMin: 1 << 20, Kinds: account.Kinds(),
 		GRPC: m.address(0), HTTP: m.address(1), Gossip: m.address(2), Raft: m.address(3), Logger: testnode.Logger(l.t, m.name),
 	}
 	for _, seed := range m.seeds {

@@ -342,7 +342,7 @@ func (c *devCommand) configs(ready readyFile, kinds definers, logs io.Writer, le
 		configs = append(configs, node.Config{
 			ID: n.ID, Dir: filepath.Join(c.Dir, n.ID), GRPC: n.GRPC, HTTP: n.HTTP, Gossip: n.Gossip, Raft: n.Raft, Web: c.web(webFlags{API: "on"}),
 			Cluster: c.Cluster, GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens, Issuers: c.Issuers, Shards: c.Shards, Window: c.Window, RetryHorizon: c.RetryFor,
-			Caps: caps, Kinds: kinds, AcceptChanges: true, Secrets: c.Secrets, TraceEndpoint: c.TraceEndpoint, TraceRatio: float64(c.TraceRatio),
+			Caps: caps, Kinds: kinds, Init: true, Insecure: c.Public, AcceptChanges: true, ForgetTokens: true, Secrets: c.Secrets, TraceEndpoint: c.TraceEndpoint, TraceRatio: float64(c.TraceRatio),
 			Logger: c.logger(logs, n.ID, level),
 			// A laptop's clock jumps after each sleep, and nodes that share one clock cannot disagree.
 			ClockStepHold: -1,

@@ -194,7 +194,7 @@ func TestLateRepliesEndCallsWithTokens(t *testing.T) {
 		c.secure = func(cfg *node.Config) {
 			secure(cfg)
 			if cfg.ID != "n3" {
-				cfg.Tokens, cfg.TLS.Optional, cfg.Web.API = "", true, "on"
+				cfg.Tokens, cfg.TLS.Optional, cfg.Insecure, cfg.Web.API = "", true, true, "on"
 			}
 		}
 		testLateRepliesEndCalls(t, c.start())

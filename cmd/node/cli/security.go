@@ -18,6 +18,7 @@ type securityCommand struct {
 	Init   securityInitCommand   `cmd:"" help:"Create the certificates, the gossip key and the tokens of a secure cluster, or add or renew a node's certificate."`
 	Status securityStatusCommand `cmd:"" help:"Compare the certificates, gossip keys, tokens and issuers of all nodes. Exits with 1 unless they agree."`
 	Log    securityLogCommand    `cmd:"" help:"Show the audit log of admin operations."`
+	Open   securityOpenCommand   `cmd:"" help:"Let a data directory that has run with tokens start without them."`
 	Token  tokenCommand          `cmd:"" help:"Generate a random token, and its hash for the token table."`
 	Whoami whoamiCommand         `cmd:"" help:"Show the permissions of a token and the issuer's rule that it matches, or why it is refused."`
 }

@@ -95,7 +95,7 @@ Never copy ca.key or tokens/. Add these flags to "writ serve", here for %s:
 
   --tls-ca %s --tls-cert %s --tls-key %s --gossip-key-file %s --tokens %s
 
-Then check the cluster:
+If the cluster is new, form it with "writ cluster init". Then check it:
 
 `, node, c.path(credentials.CACert), c.path(credentials.NodeCert(node)), c.path(credentials.NodeKey(node)), c.path(credentials.GossipKey), c.path(credentials.TokenTable))
 }

@@ -30,7 +30,9 @@ type serveCommand struct {
 	Raft         string   `type:"word" default:":7403" env:"WRIT_RAFT" help:"Raft listen address, TCP."`
 	Advertise    string   `type:"word" env:"WRIT_ADVERTISE" help:"Host name or IP address at which other nodes reach this one. Default: the listen address, or the first private IP address."`
 	InitialNodes []string `env:"WRIT_INITIAL_NODES" help:"Names of the nodes that form the cluster. Give the same list to each of them."`
-	JoinOnly     bool     `env:"WRIT_JOIN_ONLY" help:"Never form a new cluster. Set it once the cluster exists, so that empty data directories cannot take its place."`
+	Init         bool     `env:"WRIT_INIT" help:"Form a new cluster whenever all initial nodes are empty, without \"writ cluster init\". Only for throwaway clusters: if their volumes are missing, they start again without any data."`
+	JoinOnly     bool     `hidden:"" env:"WRIT_JOIN_ONLY" help:"Overrides --init."`
+	Insecure     bool     `env:"WRIT_INSECURE" help:"Listen beyond loopback without TLS or without tokens, and allow --tls-optional. Everybody who can connect may then be able to read and change all data."`
 	Join         []string `env:"WRIT_JOIN" help:"Gossip addresses of other nodes, host:port."`
 	Zone         string   `type:"word" env:"WRIT_ZONE" help:"Availability zone of this node. Replicas are spread across zones."`
 	webFlags     `embed:""`
@@ -132,7 +134,7 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 	}
 	config := node.Config{
 		ID: c.ID, Dir: c.Dir, GRPC: c.GRPC, HTTP: c.HTTP, Gossip: c.Gossip, Raft: c.Raft, Advertise: c.Advertise,
-		InitialNodes: c.InitialNodes, JoinOnly: c.JoinOnly, Join: c.Join, Zone: c.Zone, Web: c.web(c.webFlags),
+		InitialNodes: c.InitialNodes, Init: c.Init && !c.JoinOnly, Insecure: c.Insecure, Join: c.Join, Zone: c.Zone, Web: c.web(c.webFlags),
 		Cluster: c.Cluster, TLS: node.TLSConfig(c.certFlags), GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens, Issuers: c.Issuers, Shards: c.Shards, Window: c.Window, RetryHorizon: c.RetryFor,
 		FreeMin: min(c.FreeMinMB, math.MaxUint64>>20) << 20, DeadNodeGrace: c.DeadGrace, LogRetention: c.LogRetention, Limits: limits,
 		KeepLeadingWhenSlow: c.KeepLeading,

@@ -30,12 +30,12 @@ func TestSettingsAsWritten(t *testing.T) {
 	noError(t, err)
 	grpc, http := fmt.Sprint("127.0.0.1:", port), fmt.Sprint("127.0.0.1:", port+1)
 	for name, value := range map[string]string{
-		"WRIT_ID": " n1", "WRIT_CLUSTER": "shop ", "WRIT_DIR": filepath.Join(dir, "n1"), "WRIT_INITIAL_NODES": "n1 , ", "WRIT_JOIN": " 127.0.0.1:1,\n 127.0.0.1:2 ",
+		"WRIT_INIT": "true", "WRIT_ID": " n1", "WRIT_CLUSTER": "shop ", "WRIT_DIR": filepath.Join(dir, "n1"), "WRIT_INITIAL_NODES": "n1 , ", "WRIT_JOIN": " 127.0.0.1:1,\n 127.0.0.1:2 ",
 		"WRIT_GRPC": grpc + " ", "WRIT_HTTP": http, "WRIT_GOSSIP": "127.0.0.1:0", "WRIT_RAFT": "127.0.0.1:0",
 		"WRIT_WINDOW": "", "WRIT_RETRY_HORIZON": "", "WRIT_SHARDS": "", "WRIT_TRACE_RATIO": "", "WRIT_FREE_MIN_MB": "", "WRIT_DEAD_GRACE": "", "WRIT_LIMITS": "",
 		"WRIT_ZONE": "", "WRIT_ADVERTISE": "", "WRIT_TRACE_ENDPOINT": "", "WRIT_VERBOSE": "", "OTEL_EXPORTER_OTLP_ENDPOINT": "", "WRIT_GOSSIP_KEY": "",
 		"WRIT_GOSSIP_KEY_FILE": path("gossip.key", "\ufeff"+base64.StdEncoding.EncodeToString(make([]byte, 32))+"\r\n"),
-		"WRIT_TOKENS":          path("tokens.json", `{"old": "shop"}`), "WRIT_LOG_FORMAT": "JSON",
+		"WRIT_TOKENS":          path("tokens.json", `{"the-old-token-of-the-shop": "shop"}`), "WRIT_LOG_FORMAT": "JSON",
 	} {
 		t.Setenv(name, value)
 	}
@@ -48,19 +48,19 @@ func TestSettingsAsWritten(t *testing.T) {
 	read := func(token string) result {
 		return call(t, "read", "--addr", grpc, "--token", token, "--kind", "account", "--id", "a")
 	}
-	read("old").says(t, 0)
-	read("new").says(t, exitcode.Refused, "not recognized")
+	read("the-old-token-of-the-shop").says(t, 0)
+	read("the-new-token-of-the-shop").says(t, exitcode.Refused, "not recognized")
 
-	path("tokens.json", `{"new": "shop"}`)
+	path("tokens.json", `{"the-new-token-of-the-shop": "shop"}`)
 	self, err := os.FindProcess(os.Getpid())
 	noError(t, err)
 	noError(t, self.Signal(syscall.SIGHUP))
-	for read("new").status != 0 {
+	for read("the-new-token-of-the-shop").status != 0 {
 		if ctx.Err() != nil {
 			t.Fatalf("the new token is not known:\n%v", &logs)
 		}
 	}
-	read("old").says(t, exitcode.Refused, "not recognized")
+	read("the-old-token-of-the-shop").says(t, exitcode.Refused, "not recognized")
 	cancel()
 	if err := <-ended; err != nil {
 		t.Error(err)
@@ -92,7 +92,7 @@ func TestMalformedTokenFileFailsOnlyItsUse(t *testing.T) {
 func TestSettingsRefused(t *testing.T) {
 	empty := filepath.Join(t.TempDir(), "empty")
 	noError(t, os.WriteFile(empty, []byte("\n"), 0o600))
-	const serve = "serve --id n1 --dir %s/n1 --cluster c --initial-nodes n1"
+	const serve = "serve --id n1 --dir %s/n1 --cluster c --initial-nodes n1 --insecure"
 	for name, test := range map[string]struct {
 		args, variable, value, says string
 	}{

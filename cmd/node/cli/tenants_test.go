@@ -37,7 +37,6 @@ func testSubcommandsUseTheTokensTenant(t *testing.T) {
 	ahead.Store(0)
 	call := towards("--addr", n.Addresses().GRPC, "--token", token.Token)
 	call(t, "security", "whoami").says(t, 0, "acme", "expires  2999")
-	call(t, "security", "status").says(t, 0, "warning: n1: tokens shorter than")
 
 	const id = "x\x1b[2K\raccount/bob\nforged\u009b\u202e"
 	call(t, "submit", "--kind", "shop", "--id", id, "--key", "k", "--command", "writ.testing.v1.Act", "--json", `{"what": "emit", "to_id": "b", "text": "\u009b2J"}`).says(t, 0)

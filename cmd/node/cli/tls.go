@@ -15,7 +15,7 @@ type certFlags struct {
 	Key      string `name:"tls-key" env:"WRIT_TLS_KEY" type:"path" placeholder:"FILE" help:"PEM private key for --tls-cert."`
 	CA       string `name:"tls-ca" env:"WRIT_TLS_CA" type:"path" placeholder:"FILE" help:"PEM certificates of the CAs that sign node certificates."`
 	NodeName string `name:"tls-node-name" env:"WRIT_TLS_NODE_NAME" type:"word" placeholder:"NAME" help:"DNS name that identifies a node certificate. Every node's certificate must have it, and no other certificate may. Default: writ-node."`
-	Optional bool   `name:"tls-optional" env:"WRIT_TLS_OPTIONAL" help:"Also accept and make plaintext connections, while migrating a running cluster to TLS."`
+	Optional bool   `name:"tls-optional" env:"WRIT_TLS_OPTIONAL" help:"Also accept and make plaintext connections, while migrating a running cluster to TLS. Needs --insecure."`
 }
 
 // tlsFlags configure TLS for connections to nodes or to a proxy.

@@ -14,6 +14,7 @@ import (
 	"writ/actors/client"
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -23,18 +24,18 @@ func TestAddTokens(t *testing.T) { virtual.Test(t, testAddTokens) }
 func testAddTokens(t *testing.T) {
 	tokens := filepath.Join(t.TempDir(), "tokens.json")
 	const table = `{"app": {"tenant": "acme", "tenants": ["default"]}, "new": "newcomer", "ops": {"tenant": "ops", "may": ["operate"]}%s}`
-	noError(t, os.WriteFile(tokens, fmt.Appendf(nil, table, ""), 0o600))
-	secured := map[string]bool{}
+	noError(t, os.WriteFile(tokens, secured.Hashed(fmt.Sprintf(table, "")), 0o600))
+	hasTokens := map[string]bool{}
 	c := newCluster(t, 3, func(cfg *node.Config) {
 		cfg.GossipKey = strings.Repeat("A", 32)
-		if secured[cfg.ID] {
+		if hasTokens[cfg.ID] {
 			cfg.Tokens = tokens
 		}
 	})
 	restart := func(name string, withTokens bool) {
 		noError(t, c.nodes[name].Stop(t.Context()))
 		delete(c.nodes, name)
-		secured[name] = withTokens
+		hasTokens[name] = withTokens
 		c.restart(name)
 	}
 	deposit := func(ctx context.Context, name, token string) (replayed bool, err error) {
@@ -101,7 +102,7 @@ func testAddTokens(t *testing.T) {
 	delete(c.nodes, "n3")
 	served(t.Context(), "n1", "new")
 
-	noError(t, os.WriteFile(tokens, fmt.Appendf(nil, table, `, "old": "default"`), 0o600))
+	noError(t, os.WriteFile(tokens, secured.Hashed(fmt.Sprintf(table, `, "old": "default"`)), 0o600))
 	if strings.Contains(warnings(), `"default"`) {
 		t.Errorf("with a token of that tenant, the warnings are %q", warnings())
 	}

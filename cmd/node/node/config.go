@@ -35,8 +35,11 @@ type Config struct {
 	// Advertise is the host by which others reach this node.
 	Advertise    string
 	InitialNodes []string
-	// JoinOnly keeps the node from forming a new cluster, for example in place of one that was restored.
-	JoinOnly  bool
+	// Init forms a new cluster as soon as all initial nodes are running and empty, without "writ cluster init". It is
+	// for throwaway clusters: nodes that have lost their volumes would start again without any data.
+	Init bool
+	// Insecure lets the node listen beyond loopback without TLS or tokens, and allows TLS.Optional.
+	Insecure  bool
 	Join      []string
 	Zone      string
 	Cluster   string
@@ -89,6 +92,9 @@ type Config struct {
 	// AcceptChanges makes the node serve even if its kinds would misread stored data, without waiting for "writ
 	// cluster accept". It is meant for development: "writ dev" and package nodetest set it.
 	AcceptChanges bool
+	// ForgetTokens keeps the data directory from recording that it has run with tokens, so that it can start without
+	// them again. It is meant for development too.
+	ForgetTokens bool
 	// TraceEndpoint is the URL of a trace collector that accepts OTLP over gRPC. If it is empty, tracing is
 	// off.
 	TraceEndpoint string
@@ -220,12 +226,10 @@ func CheckID(id string) error {
 type TLSConfig = keys.TLS
 
 func (c Config) keys() keys.Config {
-	listeners := []string{c.GRPC, c.Raft}
-	if shared, own := c.apiPlace(); shared || own != "" {
-		listeners = append(listeners, cmp.Or(own, c.HTTP))
-	}
+	_, api := c.apiPlace()
+	listeners := []string{c.GRPC, c.HTTP, c.Gossip, c.Raft, api, c.Web.Hooks}
 	return keys.Config{
-		TLS: c.TLS, GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens, Listeners: listeners,
+		TLS: c.TLS, GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens, Listeners: listeners, Insecure: c.Insecure,
 		Issuers: c.Issuers, IssuerKeys: filepath.Join(c.Dir, "issuer-keys"),
 	}
 }

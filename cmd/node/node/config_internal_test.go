@@ -15,7 +15,7 @@ import (
 
 func validConfig() Config {
 	return Config{
-		ID: "n1", Dir: "d", GRPC: ":0", HTTP: ":0", Gossip: ":0", Raft: ":0", Cluster: "c", InitialNodes: []string{"n1"},
+		ID: "n1", Dir: "d", GRPC: ":0", HTTP: ":0", Gossip: ":0", Raft: ":0", Cluster: "c", InitialNodes: []string{"n1"}, Insecure: true,
 		Limits: DefaultLimits(),
 	}.withDefaults()
 }

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
 
@@ -32,9 +31,6 @@ func (c Config) defaultContract() *nodev1.Contract {
 func (n *Node) checkNewCluster() error {
 	if n.local.Identity.ClusterID() != "" || len(n.cfg.InitialNodes) == 0 {
 		return nil
-	}
-	if n.cfg.JoinOnly {
-		return errors.New("no initial node has data, and --join-only forbids forming a new, empty cluster: start this node on the restored or original data directory")
 	}
 	if err := guarantee.CheckAmended(n.cfg.defaultContract(), n.local.Registry); err != nil {
 		return fmt.Errorf("cannot form a new cluster with this node's --window and --retry-horizon: %w", err)

@@ -96,7 +96,7 @@ func serve(dir string, addr []string) error {
 	layout := process.Layout("crash", filepath.Dir(dir), addr)
 	own := layout[slices.IndexFunc(layout, func(n process.NodeConfig) bool { return n.Dir == dir })]
 	n, err := node.Start(context.Background(), node.Config{
-		ID: own.ID, Dir: dir, Cluster: own.Cluster, InitialNodes: own.InitialNodes, Join: own.Join,
+		ID: own.ID, Dir: dir, Cluster: own.Cluster, InitialNodes: own.InitialNodes, Init: true, Join: own.Join,
 		GRPC: own.GRPC, HTTP: own.HTTP, Gossip: own.Gossip, Raft: own.Raft,
 		Shards: 2, Kinds: append(account.Kinds(), deadly()), Logger: slog.New(slog.NewTextHandler(os.Stderr, nil)),
 		TLS:    node.TLSConfig{Cert: os.Getenv("WRIT_TLS_CERT"), Key: os.Getenv("WRIT_TLS_KEY"), CA: os.Getenv("WRIT_TLS_CA")},

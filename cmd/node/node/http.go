@@ -9,7 +9,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"writ/internal/api/gateway"
+	"writ/internal/api/httpapi"
 	"writ/internal/base/fault"
+	"writ/internal/node/telemetry"
 )
 
 // Readiness is the response of /readyz. It gives a reason for each component and shard that is not ready.
@@ -20,8 +23,8 @@ type Readiness struct {
 	Shards  map[uint32]string `json:"shards,omitempty"`
 }
 
-// healthHandler serves health and metrics.
-func healthHandler(readiness func() Readiness, started, needsRestart func() bool, registry *prometheus.Registry) *http.ServeMux {
+// healthHandler serves the health checks.
+func healthHandler(readiness func() Readiness, started, needsRestart func() bool) *http.ServeMux {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
 		ok := !needsRestart()
@@ -39,8 +42,28 @@ func healthHandler(readiness func() Readiness, started, needsRestart func() bool
 		mux.Handle("POST /debug/fault", faults)
 		mux.Handle("POST /debug/clock", faults)
 	}
-	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
 	return mux
+}
+
+// metricsHandler serves the metrics. If the node has tokens, only operators see the names of tenants, and a request
+// without a token gets their sum.
+func (n *Node) metricsHandler(api *httpapi.API, tenants *gateway.TenantService) http.Handler {
+	serve := func(summed bool) http.Handler {
+		load := prometheus.NewRegistry()
+		load.MustRegister(telemetry.TenantLoad{Tenants: tenants, Summed: summed})
+		return promhttp.HandlerFor(prometheus.Gatherers{n.metrics.Registry, load}, promhttp.HandlerOpts{})
+	}
+	if n.cfg.Tokens == "" {
+		return serve(false)
+	}
+	named, summed := api.ForOperators(serve(false)), serve(true)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Authorization") == "" {
+			summed.ServeHTTP(w, r)
+			return
+		}
+		named.ServeHTTP(w, r)
+	})
 }
 
 func statusOf(ok bool) int {

@@ -19,7 +19,7 @@ import (
 func TestEventsWaitOnALowDisk(t *testing.T) {
 	t.Parallel()
 	n, err := Start(t.Context(), Config{
-		ID: "n1", Dir: filepath.Join(t.TempDir(), "n1"), Cluster: "test", InitialNodes: []string{"n1"}, Shards: 1, FreeMin: 1 << 50,
+		ID: "n1", Dir: filepath.Join(t.TempDir(), "n1"), Cluster: "test", InitialNodes: []string{"n1"}, Init: true, Shards: 1, FreeMin: 1 << 50,
 		GRPC: "127.0.0.1:0", HTTP: "127.0.0.1:0", Gossip: "127.0.0.1:0", Raft: "127.0.0.1:0",
 	})
 	if err != nil {

@@ -174,11 +174,21 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if err := n.openSchemaGuard(); err != nil {
 		return err
 	}
+	if n.cfg.Tokens == "" {
+		if err := cluster.CheckOpen(n.cfg.Dir); err != nil {
+			return err
+		}
+	}
 	if n.local.Identity, err = cluster.OpenIdentity(n.cfg.Dir, n.cfg.ID); err != nil {
 		return err
 	}
 	if err := n.local.Identity.UseClusterName(n.cfg.Cluster); err != nil {
 		return err
+	}
+	if n.cfg.Tokens != "" && !n.cfg.ForgetTokens {
+		if err := n.local.Identity.NoteTokens(); err != nil {
+			return err
+		}
 	}
 	n.pruneQuarantine()
 	if err := n.local.Clocks.Load(n.clockFile()); err != nil {
@@ -207,7 +217,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	}
 	n.local.Formation, err = cluster.NewFormation(cluster.FormationConfig{
 		Identity: n.local.Identity, Zone: n.cfg.Zone, FormatMax: format.Max, InitialNodes: n.cfg.InitialNodes,
-		Directory: n.local.Directory(), Peers: n.peers, Configured: n.local.Configured, CannotFound: cannotFound, Logger: n.log,
+		Directory: n.local.Directory(), Peers: n.peers, Configured: n.local.Configured, Init: n.cfg.Init, CannotFound: cannotFound, Logger: n.log,
 	})
 	return err
 }
@@ -315,7 +325,7 @@ func (n *Node) openGateway() (err error) {
 	n.openSources()
 	n.openJobs()
 	n.openAdmin()
-	return n.openWeb(healthHandler(n.Readiness, func() bool { return n.local.Parts() != nil }, n.local.NeedsRestart, n.metrics.Registry))
+	return n.openWeb(healthHandler(n.Readiness, func() bool { return n.local.Parts() != nil }, n.local.NeedsRestart))
 }
 
 // check sends a component's fatal error to the channel that [Node.Failed] returns. It ignores nil and

@@ -18,7 +18,7 @@ func TestBadStartIsRefusedByName(t *testing.T) {
 	good := func() node.Config {
 		return node.Config{
 			ID: "n1", Dir: filepath.Join(t.TempDir(), "n1"), GRPC: "127.0.0.1:0", HTTP: "127.0.0.1:0",
-			Gossip: "127.0.0.1:0", Raft: "127.0.0.1:0", Cluster: "test", InitialNodes: []string{"n1"},
+			Gossip: "127.0.0.1:0", Raft: "127.0.0.1:0", Cluster: "test", InitialNodes: []string{"n1"}, Init: true,
 		}
 	}
 	occupied := filepath.Join(t.TempDir(), "file")

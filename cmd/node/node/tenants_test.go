@@ -23,6 +23,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
+	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
 
@@ -45,7 +46,7 @@ func TestTenantsShareACluster(t *testing.T) {
 	free := make(chan struct{})
 	g := tenantCluster{guarded{tokens: filepath.Join(t.TempDir(), "tokens.json")}, sync.OnceFunc(func() { close(free) })}
 	defer g.release()
-	noError(t, os.WriteFile(g.tokens, []byte(tenantTokens), 0o600))
+	noError(t, os.WriteFile(g.tokens, secured.Hashed(tenantTokens), 0o600))
 	g.testCluster = newCluster(t, 2, func(cfg *node.Config) {
 		cfg.Tokens, cfg.GossipKey, cfg.Shards = g.tokens, strings.Repeat("A", 32), 2
 		cfg.Kinds, cfg.Limits = append(account.Kinds(), tillKind(func() { <-free })), node.DefaultLimits()
@@ -108,7 +109,15 @@ func (g tenantCluster) use(t *testing.T) {
 	eventually(t, func(ctx context.Context) (string, error) {
 		return webCall{"GET /v1/account/a", "Authorization: Bearer slow", "", 429, `"limit":"tenant.rate"`}.try(ctx, addr)
 	})
-	expectWeb(t, addr, []webCall{{"GET /metrics", "", "", 200, `writ_tenant_refused_total{tenant="slow"} 1`}})
+	expectWeb(t, addr, []webCall{
+		{"GET /metrics", "Authorization: Bearer admin", "", 200, `writ_tenant_refused_total{tenant="slow"} 1`},
+		{"GET /metrics", "", "", 200, `writ_tenant_refused_total{tenant=""} 1`},
+		{"GET /metrics", "Authorization: Bearer acme", "", 403, "view"},
+		{"GET /metrics", "Authorization: Bearer unknown", "", 401, ""},
+	})
+	if _, err := (webCall{"GET /metrics", "", "", 200, `tenant="slow"`}).try(t.Context(), addr); err == nil {
+		t.Error("the metrics name a tenant without a token")
+	}
 	tenants := nodev1.NewTenantServiceClient(g.conn(t, "n2"))
 	eventually(t, func(ctx context.Context) (any, error) {
 		res, err := tenants.ListTenants(g.as(ctx, "admin"), &nodev1.ListTenantsRequest{})

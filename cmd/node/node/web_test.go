@@ -176,7 +176,7 @@ func testWebCommands(t *testing.T) {
 func TestWebPorts(t *testing.T) {
 	t.Parallel()
 	tokens := filepath.Join(t.TempDir(), "tokens.json")
-	noError(t, os.WriteFile(tokens, []byte(`{"a": "first", "b": "second"}`), 0o600))
+	noError(t, os.WriteFile(tokens, secured.Hashed(`{"a": "first", "b": "second"}`), 0o600))
 	off := []webCall{{webDeposit, webKey + "1", fiveEuros, 404, "--http-api on"}}
 	for name, tc := range map[string]struct {
 		conf        func(*node.Config)

@@ -160,7 +160,7 @@ func (c *Cluster) Restart(names ...string) {
 		m := c.member(name, false)
 		cfg := testnode.Config(c.dir, c.name, name, c.names)
 		cfg.Kinds, cfg.Logger, cfg.Secrets = c.kinds(), m.log, c.secrets
-		cfg.AcceptChanges = true
+		cfg.AcceptChanges, cfg.ForgetTokens = true, true
 		for _, other := range c.running() {
 			cfg.Join = append(cfg.Join, c.Addresses(other).Gossip)
 		}

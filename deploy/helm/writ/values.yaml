@@ -31,8 +31,6 @@ podSecurityContext:
   fsGroup: 65532
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
-# Never form a new cluster on empty volumes. The default, null, means true unless storage.claim is "data".
-joinOnly: null
 
 rollout:
   # After each upgrade or rollback, a Job replaces the outdated pods one at a time. It needs a Role
@@ -46,7 +44,7 @@ rollout:
   # Before an upgrade or rollback, a Job refuses a value of "nodes" that leaves out a member of the
   # cluster. It needs the token below, but no Role, and runs even if "enabled" is false.
   guard: true
-  # writ-rollout, with rollout.token. If it does not exist, the Job goes by the pods' readiness alone.
+  # writ-rollout, with rollout.token. The Job that forms the cluster at "helm install" needs it too.
   secretName: ""
   resources:
     requests: {cpu: 50m, memory: 64Mi}

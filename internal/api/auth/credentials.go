@@ -15,6 +15,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"unicode/utf8"
 
 	"google.golang.org/grpc/metadata"
 
@@ -45,8 +46,8 @@ const (
 	// HashPrefix marks a key of the token table's JSON object as a token's SHA-256 in hex, rather than the
 	// token itself.
 	HashPrefix = "sha256:"
-	// shortToken is the length below which a token causes a warning.
-	shortToken = 16
+	// minTokenLength is the fewest characters of a token in a node's file.
+	minTokenLength = 16
 )
 
 type tokenTable struct {
@@ -55,7 +56,6 @@ type tokenTable struct {
 	byHash map[[sha256.Size]byte]Identity
 	hash   [sha256.Size]byte // covers the tokens and what they allow; nodes use it to compare their tables
 	limits limitTable
-	short  []string // names of tokens that could be guessed
 }
 
 // OpenCredentials returns credentials that give every caller all permissions until a token table is loaded.
@@ -79,7 +79,13 @@ func ParseCredentials(data []byte) (*Credentials, error) {
 //
 // After an error the previous table stays in use, so that a typo cannot lock everybody out. Errors never
 // quote a token.
-func (c *Credentials) Use(data []byte) error {
+func (c *Credentials) Use(data []byte) error { return c.use(data, 0) }
+
+// UseFile is [Credentials.Use] for a table that an operator has written. It also refuses a token that is short enough
+// to be guessed.
+func (c *Credentials) UseFile(data []byte) error { return c.use(data, minTokenLength) }
+
+func (c *Credentials) use(data []byte, minLength int) error {
 	data, err := userjson.Object(data)
 	if err != nil {
 		return fmt.Errorf("%w; for example: {\"token\": \"tenant\"}", err)
@@ -90,7 +96,7 @@ func (c *Credentials) Use(data []byte) error {
 	}
 	table := &tokenTable{byHash: map[[sha256.Size]byte]Identity{}, limits: limitTable{}}
 	for dec.More() {
-		if err := table.add(dec); err != nil {
+		if err := table.add(dec, minLength); err != nil {
 			return fmt.Errorf("entry %d: %w", len(table.byHash)+1, err)
 		}
 	}
@@ -145,7 +151,7 @@ func hashOf(name string) (hash [sha256.Size]byte, err error) {
 	return hash, nil
 }
 
-func (t *tokenTable) add(dec *json.Decoder) error {
+func (t *tokenTable) add(dec *json.Decoder, minLength int) error {
 	var value json.RawMessage
 	name, err := dec.Token()
 	if err != nil || dec.Decode(&value) != nil {
@@ -160,6 +166,8 @@ func (t *tokenTable) add(dec *json.Decoder) error {
 	switch _, twice := t.byHash[hash]; {
 	case err != nil:
 		return err
+	case utf8.RuneCountInString(token) < minLength:
+		return fmt.Errorf(`the token has fewer than %d characters, so it can be guessed: replace it with one from "writ security token"`, minLength)
 	case twice:
 		return errors.New("the token is already in an earlier entry")
 	case sha256.Sum256([]byte(id.Name)) == hash:
@@ -170,13 +178,10 @@ func (t *tokenTable) add(dec *json.Decoder) error {
 		id.Name = fmt.Sprintf("entry %d (%s)", len(t.byHash)+1, id.Tenant)
 	}
 	t.byHash[hash] = id
-	if len(token) < shortToken {
-		t.short = append(t.short, id.Name)
-	}
 	return t.limits.set(id, limits)
 }
 
-// Warnings returns messages about static tokens that are easy to guess, have expired, or disagree with the issuers.
+// Warnings returns messages about static tokens that have expired, or that disagree with the issuers.
 func (c *Credentials) Warnings() (warnings []string) {
 	p := c.policy.Load()
 	if p == nil {
@@ -196,7 +201,6 @@ func (c *Credentials) Warnings() (warnings []string) {
 			warnings = append(warnings, text+": "+grpcerr.Short(strings.Join(slices.Sorted(slices.Values(names)), ", "), 400))
 		}
 	}
-	warn(p.tokens.short, fmt.Sprintf(`tokens shorter than %d characters can be guessed; replace them with "writ security token"`, shortToken))
 	warn(expired, "tokens have expired; remove them from the token table")
 	warn(ambiguous, "the audit log cannot tell these tokens from an issuer's; rename them in the token table")
 	// A token table is never refused because of the issuers, since it may revoke a token.

@@ -144,8 +144,6 @@ func (t issuerTable) removeOtherKeys(dir string) {
 type IssuerStatus struct {
 	Name, URL, Audience string
 	Rules               int
-	// WideRules describes the rules that admit strangers.
-	WideRules []string
 	oidc.Status
 }
 
@@ -159,7 +157,7 @@ func (c *Credentials) Issuers() (issuers []IssuerStatus, hash []byte) {
 	for _, from := range p.issuers.list {
 		issuers = append(issuers, IssuerStatus{
 			Name: from.name, URL: from.source.Issuer, Audience: strings.Join(from.audiences, ","),
-			Rules: len(from.rules), WideRules: from.wideRules(), Status: from.keys.Status(),
+			Rules: len(from.rules), Status: from.keys.Status(),
 		})
 	}
 	return issuers, p.issuers.hash

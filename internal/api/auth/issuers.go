@@ -107,6 +107,9 @@ func (t *issuerTable) add(text []byte, dir string) error {
 	}
 	for i, fields := range entry.Rules {
 		r, err := parseRule(fields, t.limits)
+		if err == nil {
+			err = r.when.CheckStrangers(entry.Issuer)
+		}
 		if err != nil {
 			return fmt.Errorf("rule %d: %w", i+1, err)
 		}
@@ -247,15 +250,4 @@ func (from *issuer) match(claims oidc.Claims) (int, error) {
 		}
 	}
 	return 0, errors.New(cmp.Or(strings.Join(reasons, "; "), "its issuer has no rules"))
-}
-
-// wideRules describes the first few rules that admit strangers.
-func (from *issuer) wideRules() (warnings []string) {
-	const maxReported = 10
-	for i, r := range from.rules {
-		if err := r.when.CheckStrangers(from.source.Issuer); err != nil && len(warnings) < maxReported {
-			warnings = append(warnings, fmt.Sprintf("rule %d of the issuer %q admits strangers: %v", i+1, from.name, err))
-		}
-	}
-	return warnings
 }

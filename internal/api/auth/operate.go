@@ -13,8 +13,7 @@ import (
 
 // This file defines the permission Operate, which allows running a cluster without seeing customers' data.
 // Customers' data means the ids, states, keys, events and journals of entities, and any text that may quote
-// them. It does not include the names of tenants, kinds, sinks and sources, which the metrics show to
-// everybody.
+// them. It does not include the names of tenants, kinds, sinks and sources.
 
 // operateMethods are the methods that Operate allows. They must be unary, so that [Identity.Redact] sees
 // their responses.
@@ -34,6 +33,7 @@ var operateMethods = map[string]bool{ //nolint:gochecknoglobals // a constant ta
 	nodev1.AdminService_CompactReplica_FullMethodName:   true,
 	nodev1.AdminService_EraseCallReasons_FullMethodName: true,
 	nodev1.AdminService_PurgeLog_FullMethodName:         true,
+	nodev1.AdminService_Init_FullMethodName:             true,
 	nodev1.AdminService_Upgrade_FullMethodName:          true,
 	nodev1.AdminService_Resume_FullMethodName:           true,
 

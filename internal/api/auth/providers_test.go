@@ -137,10 +137,8 @@ func TestRulesThatAdmitStrangers(t *testing.T) {
 		{google, `{"google": {"compute_engine": {"project_id": "shop"}}}`, false},
 	} {
 		file := fmt.Sprintf(`[{"name": "a", "issuer": %q, "audience": "writ", "rules": [{"when": %s, "tenant": "a"}]}]`, test.issuer, test.when)
-		table, err := parseIssuers([]byte(file), "")
-		must(t, err)
-		if warnings := table.list[0].wideRules(); (len(warnings) > 0) != test.wide {
-			t.Errorf("%s at %s: %q", test.when, test.issuer, warnings)
+		if _, err := parseIssuers([]byte(file), ""); (err != nil) != test.wide {
+			t.Errorf("%s at %s: %v", test.when, test.issuer, err)
 		}
 	}
 }

@@ -36,7 +36,7 @@ func TestHashedTokenExpires(t *testing.T) {
 		if _, err := c.Authenticate(bearing(t.Context(), hash)); entity.ReasonOf(err) != entity.Unauthenticated {
 			t.Errorf("the hash itself as a token: %v", err)
 		}
-		if w := fmt.Sprint(c.Warnings()); !strings.Contains(w, "weak") || strings.Contains(w, "job") || !c.NextExpiry().Equal(end) {
+		if w := fmt.Sprint(c.Warnings()); w != "[]" || !c.NextExpiry().Equal(end) {
 			t.Errorf("warnings %s, next expiry %v", w, c.NextExpiry())
 		}
 		err := c.AwaitLoss(bearing(t.Context(), "secret"), Read) // as a stream does

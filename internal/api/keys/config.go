@@ -8,6 +8,8 @@ import (
 	"net"
 	"slices"
 	"strings"
+
+	"writ/internal/base/util/plaintext"
 )
 
 // DefaultNodeName is the DNS name that a certificate must have to identify a node.
@@ -31,30 +33,31 @@ type Config struct {
 	Tokens                   string
 	// Issuers is the path of the issuers file. IssuerKeys is the directory that keeps their last good keys.
 	Issuers, IssuerKeys string
-	// Listeners are the node's TCP addresses for callers and other nodes, as configured.
+	// Listeners are all of the node's listen addresses, as configured. An empty one is not in use.
 	Listeners []string
+	// Insecure allows listeners beyond loopback without TLS or tokens, and allows optional TLS.
+	Insecure bool
 }
 
-// exposure returns warnings if other machines can reach a node that lacks tokens or TLS.
-func (c Config) exposure() (warnings []string) {
-	exposed := strings.Join(slices.DeleteFunc(slices.Clone(c.Listeners), isLoopback), ", ")
-	if exposed == "" {
-		return nil
+// checkExposure returns an error if other machines can reach a node that lacks tokens or TLS.
+func (c Config) checkExposure() error {
+	exposed := slices.DeleteFunc(slices.Clone(c.Listeners), func(address string) bool {
+		host, _, err := net.SplitHostPort(address)
+		return err != nil || plaintext.IsLoopback(host) // the caller reports a malformed address
+	})
+	var lacking []string
+	if c.TLS.Cert == "" {
+		lacking = append(lacking, "TLS (--tls-cert, --tls-key, --tls-ca)")
 	}
 	if c.Tokens == "" {
-		warnings = append(warnings, "no tokens are required, and the node listens beyond loopback ("+exposed+
-			"): anyone who can connect can send commands, change the cluster and copy all data; set --tokens, see docs/operate/security.md")
+		lacking = append(lacking, "tokens (--tokens)")
 	}
-	if c.TLS.Cert == "" {
-		warnings = append(warnings, "TLS is off, and the node listens beyond loopback ("+exposed+
-			"): traffic can be read, and anyone who can connect can pose as a node; set --tls-cert, --tls-key and --tls-ca, see docs/operate/security.md")
+	if len(exposed) == 0 || len(lacking) == 0 {
+		return nil
 	}
-	return warnings
-}
-
-func isLoopback(address string) bool {
-	host, _, _ := net.SplitHostPort(address)
-	return strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
+	return fmt.Errorf(`the node would listen beyond loopback (%s) without %s: create credentials with "writ security init", `+
+		"listen on 127.0.0.1, or give --insecure (WRIT_INSECURE) if everybody who can connect may read and change all data; see docs/operate/security.md",
+		strings.Join(exposed, ", "), strings.Join(lacking, " and "))
 }
 
 // Validate returns all errors in the settings. It reads no file.
@@ -62,6 +65,12 @@ func (c Config) Validate() error {
 	var errs []error
 	if t := c.TLS; t != (TLS{}) && (t.Cert == "" || t.Key == "" || t.CA == "") {
 		errs = append(errs, errors.New("TLS needs all of --tls-cert, --tls-key and --tls-ca"))
+	}
+	if !c.Insecure {
+		errs = append(errs, c.checkExposure())
+	}
+	if c.TLS.Optional && !c.Insecure {
+		errs = append(errs, errors.New("--tls-optional accepts connections in plain text: also give --insecure (WRIT_INSECURE), and remove both when all nodes and clients use TLS"))
 	}
 	if c.Issuers != "" && c.Tokens == "" {
 		errs = append(errs, errors.New(`--issuers needs --tokens as well, so that an operator can get in while an issuer is down: create a token with "writ security token"`))
@@ -83,7 +92,7 @@ func (c Config) checkPlainGossip() error {
 	case c.Tokens != "":
 		return errors.New("tokens without a gossip key: give all nodes one (head -c 32 /dev/urandom | base64), and no line \"none\"; they prove themselves to each other with it, and without it whoever reaches the gRPC port could speak as a node, for every tenant")
 	case c.TLS.Cert != "" && !c.TLS.Optional:
-		return errors.New("TLS without a gossip key would leave gossip in plain text: give all nodes a --gossip-key-file (head -c 32 /dev/urandom | base64) without a line \"none\", and until then --tls-optional")
+		return errors.New("TLS without a gossip key would leave gossip in plain text: give all nodes a --gossip-key-file (head -c 32 /dev/urandom | base64) without a line \"none\", and until then --tls-optional and --insecure")
 	}
 	return nil
 }

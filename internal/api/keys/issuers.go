@@ -33,8 +33,7 @@ func (s *Set) describeIssuers(own *nodev1.NodeKeys) {
 	}
 }
 
-// Problems reports the issuers whose keys this node cannot refresh, the rules that admit strangers, and the
-// certificates that expire soon.
+// Problems reports the issuers whose keys this node cannot refresh, and the certificates that expire soon.
 func (s *Set) Problems(node string) (list []*writv1.Problem) {
 	report := func(code string, texts []string) {
 		if len(texts) > 0 {
@@ -49,16 +48,8 @@ func (s *Set) Problems(node string) (list []*writv1.Problem) {
 		}
 	}
 	report(problem.IssuerKeysStale, failures)
-	report(problem.RuleTooWide, wideRules(issuers))
 	report(problem.CertificateExpiry, s.expiring())
 	return list
-}
-
-func wideRules(issuers []auth.IssuerStatus) (warnings []string) {
-	for _, issuer := range issuers {
-		warnings = append(warnings, issuer.WideRules...)
-	}
-	return warnings
 }
 
 // unusableKeys describes the skipped keys with which an issuer may sign.

@@ -27,7 +27,7 @@ var (
 	ca, otherCA   = certs.NewAuthority(), certs.NewAuthority()
 	own           = ca.Issue(DefaultNodeName, time.Hour)
 	key, otherKey = strings.Repeat("A", 43) + "=", strings.Repeat("Q", 43) + "="
-	healthy       = contents{"crt": own.Cert, "key": own.Key, "ca": ca.Cert, "gossip": key, "tokens": `{"a": "shop", "b": "shop"}`}
+	healthy       = contents{"crt": own.Cert, "key": own.Key, "ca": ca.Cert, "gossip": key, "tokens": `{"the-token-of-alice": "shop", "the-token-of-bobby": "shop"}`}
 )
 
 type contents map[string]string
@@ -73,7 +73,8 @@ func TestBadFilesChangeNothing(t *testing.T) {
 		"the first key is new":      {"gossip": key[:32]},
 		"is empty":                  {"gossip": "# none yet\n"},
 		"takes a restart":           {"gossip": key + "\nnone"},
-		"ends too early":            {"tokens": `{"a": "shop"`},
+		"fewer than 16 characters":  {"tokens": `{"fifteen-lettérs": "shop"}`},
+		"ends too early":            {"tokens": `{"the-token-of-alice": "shop"`},
 	} {
 		t.Run(says, func(t *testing.T) {
 			t.Parallel()
@@ -103,10 +104,11 @@ func TestBadFilesChangeNothing(t *testing.T) {
 func TestEachNewTokenTableIsWarnedOf(t *testing.T) {
 	t.Parallel()
 	var log strings.Builder
-	s, write := open(t, &log)
-	write(contents{"tokens": `{"b": "shop", "a": "shop"}`})
+	const table = `{"the-token-of-alice": {"tenant": "shop", "expires": "2020-01-01T00:00:00Z"}}`
+	s, write := open(t, &log, contents{"tokens": table})
+	write(contents{"tokens": table + "\n"})
 	must(t, s.Reload())
-	if n := strings.Count(log.String(), "can be guessed"); n != 2 {
+	if n := strings.Count(log.String(), "tokens have expired"); n != 2 {
 		t.Errorf("%d warnings:\n%s", n, &log)
 	}
 }
@@ -141,8 +143,8 @@ func TestHalfChanged(t *testing.T) {
 	b, write := open(t, io.Discard)
 	w := NewWatch(a, sets{"n1": a, "n2": b}, prometheus.NewRegistry())
 	for says, files := range map[string]contents{
-		"[]":                          {"tokens": `{"b": {"tenant": "shop"}, "a": "shop"}`},
-		"their tokens: n1 against n2": {"tokens": `{"a": "shop", "b": {"tenant": "shop", "may": ["read"]}}`},
+		"[]":                          {"tokens": `{"the-token-of-bobby": {"tenant": "shop"}, "the-token-of-alice": "shop"}`},
+		"their tokens: n1 against n2": {"tokens": `{"the-token-of-alice": "shop", "the-token-of-bobby": {"tenant": "shop", "may": ["read"]}}`},
 		"that they trust":             {"ca": ca.Cert + otherCA.Cert},
 		"their gossip keys":           {"gossip": key + "\n" + otherKey},
 	} {
@@ -191,18 +193,26 @@ func FuzzRing(f *testing.F) {
 	})
 }
 
-func TestExposedNodeWarns(t *testing.T) {
+func TestListeningBeyondLoopbackNeedsTLSAndTokens(t *testing.T) {
 	t.Parallel()
-	for address, want := range map[string]int{":7400": 2, "0.0.0.0:7400": 2, "node.example:7400": 2, "127.0.0.2:7400": 0, "[::1]:7400": 0, "localhost:7400": 0} {
-		var log strings.Builder
-		s, err := Open(Config{Listeners: []string{"127.0.0.1:7403", address}}, nil, slog.New(slog.NewTextHandler(&log, nil)))
-		must(t, err)
-		if status := compare([]*nodev1.NodeKeys{s.Describe()}); len(status.GetWarnings()) != want || strings.Count(log.String(), "WARN") != want {
-			t.Errorf("%s: the status has %q, and the log %q; want %d warnings", address, status.GetWarnings(), &log, want)
+	files := TLS{Cert: "file", Key: "file", CA: "file"}
+	for address, exposed := range map[string]bool{
+		":7400": true, "0.0.0.0:7400": true, "[::]:7400": true, "node.example:7400": true,
+		"127.0.0.2:7400": false, "[::1]:7400": false, "localhost:7400": false, "": false,
+	} {
+		for _, c := range []Config{{}, {Tokens: "file"}, {TLS: files}, {Tokens: "file", TLS: files}, {Insecure: true}} {
+			c.Listeners, c.GossipKey = []string{"127.0.0.1:7403", address}, key
+			refused := exposed && !c.Insecure && (c.Tokens == "" || c.TLS != files)
+			if err := c.Validate(); (err != nil) != refused || refused && !strings.Contains(err.Error(), "--insecure") {
+				t.Errorf("%+v: %v", c, err)
+			}
 		}
 	}
-	if w := (Config{Listeners: []string{":7400"}, Tokens: "file", TLS: TLS{Cert: "file"}}).exposure(); len(w) > 0 {
-		t.Errorf("a secured node: %q", w)
+	files.Optional = true
+	for _, insecure := range []bool{false, true} {
+		if err := (Config{TLS: files, Insecure: insecure}).Validate(); (err == nil) != insecure {
+			t.Errorf("optional TLS, insecure %v: %v", insecure, err)
+		}
 	}
 }
 

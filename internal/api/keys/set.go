@@ -67,9 +67,6 @@ func Open(cfg Config, renewed func(ring [][]byte), log *slog.Logger) (*Set, erro
 	if s.Credentials.Required() { // otherwise the token table's error says it all
 		add(&files{what: issuersFile, use: s.useIssuers, checkNamed: s.Credentials.CheckIssuerFiles}, cfg.Issuers)
 	}
-	for _, warning := range cfg.exposure() {
-		log.Warn(warning)
-	}
 	err := errors.Join(errs...)
 	if err == nil {
 		s.logNewWarnings()
@@ -97,7 +94,7 @@ func (s *Set) useRing(contents [][]byte) error {
 }
 
 func (s *Set) useTokens(contents [][]byte) error {
-	if err := s.Credentials.Use(contents[0]); err != nil {
+	if err := s.Credentials.UseFile(contents[0]); err != nil {
 		return err
 	}
 	s.alike, s.warnings = nil, nil // whoever has just edited the table should see all warnings
@@ -112,7 +109,7 @@ func (s *Set) useIssuers(contents [][]byte) error {
 // risks returns the warnings about the certificates, the token table and the issuers.
 func (s *Set) risks() []string {
 	issuers, _ := s.Credentials.Issuers()
-	return slices.Concat(s.expiring(), s.Credentials.Warnings(), wideRules(issuers), unusableKeys(issuers))
+	return slices.Concat(s.expiring(), s.Credentials.Warnings(), unusableKeys(issuers))
 }
 
 // expiring describes the certificates that are due to be replaced. The text changes each day, and is then logged again.
@@ -197,7 +194,7 @@ func (s *Set) Describe() *nodev1.NodeKeys {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	tokens, hash := s.Credentials.Tokens()
-	own := &nodev1.NodeKeys{Tls: off, Tokens: uint32(tokens), TokensHash: hash, Warnings: append(s.cfg.exposure(), s.risks()...)}
+	own := &nodev1.NodeKeys{Tls: off, Tokens: uint32(tokens), TokensHash: hash, Warnings: s.risks()}
 	s.describeIssuers(own)
 	if s.Network != nil {
 		c := s.Network.Summary()

@@ -51,8 +51,8 @@ func NewWatch(set *Set, cluster Cluster, metrics prometheus.Registerer) *Watch {
 		func() int64 { return set.Describe().GetExpires() })
 	gauge("writ_token_expiry_timestamp_seconds", "When the next valid static token expires; 0 if none will.",
 		func() int64 { return max(0, set.Credentials.NextExpiry().Unix()) })
-	gauge("writ_security_exposed", "1 if this node listens beyond loopback without tokens or without TLS.",
-		func() int64 { return min(1, int64(len(set.cfg.exposure()))) })
+	gauge("writ_security_exposed", "1 if this node listens beyond loopback without tokens or without TLS, which needs --insecure.",
+		func() int64 { return map[bool]int64{true: 1}[set.cfg.checkExposure() != nil] })
 	gauge("writ_tls_plain_connections", "Open connections without TLS, while it is optional.",
 		func() int64 { return int64(set.Describe().GetPlainConnections()) })
 	gauge("writ_security_files_refused", "How many of certificates, gossip keys, token table and issuers have files that this node cannot use.",

@@ -66,7 +66,7 @@ func (n *Network) Dial(ctx context.Context, address string) (net.Conn, error) {
 			return nil, fmt.Errorf("it closed the connection during the TLS handshake; it may be stopping, overloaded or without a certificate, see its log: %w", err)
 		}
 		if !n.optional {
-			return nil, errors.New("it does not answer with TLS: until all nodes have certificates, start them with --tls-optional")
+			return nil, errors.New("it does not answer with TLS: until all nodes have certificates, start them with --tls-optional and --insecure")
 		}
 		if raw, err = socket.Dial(ctx, address); err != nil {
 			return nil, err

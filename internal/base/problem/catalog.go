@@ -24,7 +24,6 @@ const (
 	MemoryCapReached  = "memory_cap_reached"
 	KeysNeedAttention = "keys_need_attention"
 	IssuerKeysStale   = "issuer_keys_stale"
-	RuleTooWide       = "rule_too_wide"
 	CertificateExpiry = "certificate_expiry"
 	ShardNoLeader     = "shard_no_leader"
 	ShardDegraded     = "shard_degraded"
@@ -125,7 +124,6 @@ var catalog = map[string]class{ //nolint:gochecknoglobals // a constant table
 	MemoryCapReached:  {critical, "memory", "writcapnear", public, "Node {node} has reached its memory cap"},
 	KeysNeedAttention: {warning, "security", "writhalfchanged", public, "Keys, tokens or certificates need attention"},
 	IssuerKeysStale:   {warning, "security", "writissuerkeysstale", public, "Node {node} cannot refresh the keys of an identity provider"},
-	RuleTooWide:       {warning, "security", "writruletoowide", public, "A rule in the issuers file of {node} admits strangers"},
 	CertificateExpiry: {warning, "security", "writcertificateexpires", public, "A certificate of {node} expires soon"},
 	ShardNoLeader:     {critical, "shards", "writshardwithoutleader", public, "{n shard} down"},
 	ShardDegraded:     {warning, "shards", "writdegradedforlong", public, "{n shard} degraded"},

@@ -16,27 +16,29 @@ import (
 // number of tenants.
 const maxExportedTenants = 100
 
-// Callers exports metrics about a node's callers: each tenant's load, the open connections, and the refused
-// credentials.
+// Callers exports metrics about a node's callers: the open connections and the refused credentials.
 type Callers struct {
 	Service *gateway.EntityService
-	Tenants *gateway.TenantService
 	// Connections holds the open connections by protocol.
 	Connections map[string]*gate.Connections
 }
 
-// Describe implements prometheus.Collector. It sends no descriptors, because the set of time series changes
-// as tenants come and go.
+// Describe implements prometheus.Collector. It sends no descriptors, which makes the collector unchecked.
 func (Callers) Describe(chan<- *prometheus.Desc) {}
 
-// Collect implements prometheus.Collector.
-func (c Callers) Collect(ch chan<- prometheus.Metric) {
-	metric := func(kind prometheus.ValueType, name, help string, labels ...string) func(float64, ...string) {
+// constMetrics returns a function that declares a metric. That in turn returns a function that sends one of its series.
+func constMetrics(ch chan<- prometheus.Metric) func(kind prometheus.ValueType, name, help string, labels ...string) func(float64, ...string) {
+	return func(kind prometheus.ValueType, name, help string, labels ...string) func(float64, ...string) {
 		desc := prometheus.NewDesc(name, help, labels, nil)
 		return func(value float64, values ...string) {
 			ch <- prometheus.MustNewConstMetric(desc, kind, value, values...)
 		}
 	}
+}
+
+// Collect implements prometheus.Collector.
+func (c Callers) Collect(ch chan<- prometheus.Metric) {
+	metric := constMetrics(ch)
 	refusals := metric(prometheus.CounterValue, "writ_auth_refusals_total", "Calls refused for a missing, unknown or expired token, or for lack of a permission.", "reason")
 	unauthenticated, denied := c.Service.Refusals()
 	refusals(float64(unauthenticated), "UNAUTHENTICATED")
@@ -54,13 +56,44 @@ func (c Callers) Collect(ch chan<- prometheus.Metric) {
 			dropped(float64(n), protocol, reason)
 		}
 	}
+}
 
+// TenantLoad exports the load that the tenants put on a node.
+type TenantLoad struct {
+	Tenants *gateway.TenantService
+	// Summed exports the sum of all tenants with an empty label, for callers who may not see the names.
+	Summed bool
+}
+
+// Describe implements prometheus.Collector. It sends no descriptors, because the set of time series changes
+// as tenants come and go.
+func (TenantLoad) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (c TenantLoad) Collect(ch chan<- prometheus.Metric) {
+	metric := constMetrics(ch)
 	calls := metric(prometheus.CounterValue, "writ_tenant_calls_total", "A tenant's calls that this node has admitted. Only the 100 busiest tenants are exported.", "tenant")
 	refused := metric(prometheus.CounterValue, "writ_tenant_refused_total", "A tenant's calls that this node's gateway has refused as OVERLOADED.", "tenant")
 	inFlight := metric(prometheus.GaugeValue, "writ_tenant_in_flight", "A tenant's calls in progress.", "tenant")
 	streams := metric(prometheus.GaugeValue, "writ_tenant_streams", "A tenant's open change streams.", "tenant")
 	connections := metric(prometheus.GaugeValue, "writ_tenant_connections", "A tenant's open connections.", "tenant")
 	load := c.Tenants.Load()
+	export := func(label string, tenants ...string) {
+		var sum [5]float64
+		for _, tenant := range tenants {
+			l := load[tenant]
+			for i, value := range [5]float64{float64(l.GetCalls()), float64(l.GetRefused()), float64(l.GetInFlight()), float64(l.GetStreams()), float64(l.GetConnections())} {
+				sum[i] += value
+			}
+		}
+		for i, send := range []func(float64, ...string){calls, refused, inFlight, streams, connections} {
+			send(sum[i], label)
+		}
+	}
+	if c.Summed {
+		export("", slices.Collect(maps.Keys(load))...)
+		return
+	}
 	busiest := slices.SortedFunc(maps.Keys(load), func(a, b string) int {
 		return cmp.Or(cmp.Compare(load[b].GetCalls()+load[b].GetRefused(), load[a].GetCalls()+load[a].GetRefused()), cmp.Compare(a, b))
 	})
@@ -69,11 +102,6 @@ func (c Callers) Collect(ch chan<- prometheus.Metric) {
 		busiest = []string{auth.DefaultTenant}
 	}
 	for _, tenant := range busiest[:min(len(busiest), maxExportedTenants)] {
-		l := load[tenant]
-		calls(float64(l.GetCalls()), tenant)
-		refused(float64(l.GetRefused()), tenant)
-		inFlight(float64(l.GetInFlight()), tenant)
-		streams(float64(l.GetStreams()), tenant)
-		connections(float64(l.GetConnections()), tenant)
+		export(tenant, tenant)
 	}
 }

@@ -89,7 +89,11 @@ func Get(ctx context.Context, client *http.Client, url string) (string, error) {
 	return string(body), err
 }
 
-// Node runs "writ serve". Changes to its fields take effect at the next start.
+// Throwaway returns the variables that make empty nodes form a cluster, on any address. Unlike the flags, they also suit
+// the last release, which ignores them.
+func Throwaway() []string { return []string{"WRIT_INIT=true", "WRIT_INSECURE=true"} }
+
+// Node runs "writ serve" for a [Throwaway] cluster, unless Env says otherwise. Changes to its fields take effect at the next start.
 type Node struct {
 	NodeConfig
 	Binary     string
@@ -103,6 +107,6 @@ type Node struct {
 
 // Start starts the node. It does not wait until the node is ready.
 func (n *Node) Start() (err error) {
-	n.Process, err = Start(Command{Args: slices.Concat(n.Wrapper, []string{n.Binary}, n.Args(n.Flags...)), Env: n.Env, Log: n.Log})
+	n.Process, err = Start(Command{Args: slices.Concat(n.Wrapper, []string{n.Binary}, n.Args(n.Flags...)), Env: append(Throwaway(), n.Env...), Log: n.Log})
 	return err
 }

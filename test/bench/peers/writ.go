@@ -122,7 +122,7 @@ func startWrit(ctx context.Context, r *run, nodes int, prefix ...string) (addres
 	layout := process.Layout("peers", r.dir, addrs)
 	for i, n := range layout {
 		addresses, r.http = append(addresses, n.GRPC), append(r.http, n.HTTP)
-		args := slices.Concat(r.on(i), []string{r.server}, prefix, n.Args("--http-api", "on"), r.nodeFlags)
+		args := slices.Concat(r.on(i), []string{r.server}, prefix, n.Args("--init", "--insecure", "--http-api", "on"), r.nodeFlags)
 		node, err := r.start(process.Command{Args: args, Env: r.credentials.nodeEnv(n.ID)})
 		if err != nil {
 			return nil, err

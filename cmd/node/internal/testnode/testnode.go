@@ -21,7 +21,7 @@ const logShown = 8 << 10
 func Config(dir, cluster, name string, initial []string) node.Config {
 	const anyPort = "127.0.0.1:0"
 	return node.Config{
-		ID: name, Dir: filepath.Join(dir, name), Cluster: cluster, InitialNodes: initial, Shards: 4,
+		ID: name, Dir: filepath.Join(dir, name), Cluster: cluster, InitialNodes: initial, Init: true, Shards: 4,
 		GRPC: anyPort, HTTP: anyPort, Gossip: anyPort, Raft: anyPort,
 		FreeMin: 1 << 20, // by default, each node would reserve a file of 64 MiB
 	}

@@ -114,9 +114,6 @@ spec:
             - {name: WRIT_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
             - {name: WRIT_HTTP_API, value: ":7404"}
             - {name: WRIT_HOOKS, value: ":7405"}
-            {{- if kindIs "bool" .Values.joinOnly | ternary .Values.joinOnly (ne .Values.storage.claim "data") }}
-            - {name: WRIT_JOIN_ONLY, value: "true"}
-            {{- end }}
             {{- if .Values.noExamples }}
             - {name: WRIT_NO_EXAMPLES, value: "true"}
             {{- end }}

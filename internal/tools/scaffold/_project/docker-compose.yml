@@ -7,6 +7,8 @@ x-node: &node
     WRIT_CLUSTER: "PROJECT"
     WRIT_HTTP_API: "on"
     WRIT_HTTP_HOSTS: n1,n2,n3 # without tokens, a node answers only to the names that it knows
+    WRIT_INIT: "true" # empty volumes form a cluster; in production, use "writ cluster init"
+    WRIT_INSECURE: "true" # no TLS and no tokens
     WRIT_INITIAL_NODES: n1,n2,n3
     WRIT_JOIN: n1:7402,n2:7402,n3:7402
 

@@ -5,6 +5,7 @@ x-cluster: &cluster {type: bind, source: ./writ-credentials/cluster, target: /cr
 x-own: &own {type: bind, target: /credentials/node, read_only: true}
 
 x-environment: &environment
+  WRIT_INSECURE: "false"
   WRIT_TLS_CA: /credentials/public/ca.crt
   WRIT_TLS_CERT: /credentials/node/tls.crt
   WRIT_TLS_KEY: /credentials/node/tls.key

@@ -156,7 +156,7 @@ func (x Split_Phase) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Split_Phase.Descriptor instead.
 func (Split_Phase) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{29, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{31, 0}
 }
 
 type NodeEntry_State int32
@@ -211,7 +211,7 @@ func (x NodeEntry_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NodeEntry_State.Descriptor instead.
 func (NodeEntry_State) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{33, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{35, 0}
 }
 
 type ChangeLaneRequest_Verb int32
@@ -269,7 +269,7 @@ func (x ChangeLaneRequest_Verb) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeLaneRequest_Verb.Descriptor instead.
 func (ChangeLaneRequest_Verb) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{76, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{78, 0}
 }
 
 type ChangeTimerRequest_Action int32
@@ -327,7 +327,7 @@ func (x ChangeTimerRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeTimerRequest_Action.Descriptor instead.
 func (ChangeTimerRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{81, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{83, 0}
 }
 
 // ForwardRequest is one client call, checked by the gateway that accepted it.
@@ -1345,6 +1345,113 @@ func (x *PromiseResponse) GetZone() string {
 	return ""
 }
 
+type InitRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	DryRun        bool                   `protobuf:"varint,1,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InitRequest) Reset() {
+	*x = InitRequest{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InitRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InitRequest) ProtoMessage() {}
+
+func (x *InitRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InitRequest.ProtoReflect.Descriptor instead.
+func (*InitRequest) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *InitRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+type InitResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty after a dry run that would form a cluster.
+	ClusterId string `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	// False if the cluster existed already.
+	Created bool `protobuf:"varint,2,opt,name=created,proto3" json:"created,omitempty"`
+	// The initial nodes of a new cluster.
+	Nodes         []string `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InitResponse) Reset() {
+	*x = InitResponse{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InitResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InitResponse) ProtoMessage() {}
+
+func (x *InitResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InitResponse.ProtoReflect.Descriptor instead.
+func (*InitResponse) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *InitResponse) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *InitResponse) GetCreated() bool {
+	if x != nil {
+		return x.Created
+	}
+	return false
+}
+
+func (x *InitResponse) GetNodes() []string {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
 // RegisterRequest announces a node that holds no meta replica yet, or whose
 // entry has changed.
 type RegisterRequest struct {
@@ -1364,7 +1471,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[12]
+	mi := &file_writ_node_v1_node_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1376,7 +1483,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[12]
+	mi := &file_writ_node_v1_node_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1389,7 +1496,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{12}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RegisterRequest) GetClusterId() string {
@@ -1449,7 +1556,7 @@ type RegisterResponse struct {
 
 func (x *RegisterResponse) Reset() {
 	*x = RegisterResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[13]
+	mi := &file_writ_node_v1_node_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1461,7 +1568,7 @@ func (x *RegisterResponse) String() string {
 func (*RegisterResponse) ProtoMessage() {}
 
 func (x *RegisterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[13]
+	mi := &file_writ_node_v1_node_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1474,7 +1581,7 @@ func (x *RegisterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterResponse.ProtoReflect.Descriptor instead.
 func (*RegisterResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{13}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RegisterResponse) GetClusterId() string {
@@ -1515,7 +1622,7 @@ type ReplicaStatusRequest struct {
 
 func (x *ReplicaStatusRequest) Reset() {
 	*x = ReplicaStatusRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[14]
+	mi := &file_writ_node_v1_node_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1527,7 +1634,7 @@ func (x *ReplicaStatusRequest) String() string {
 func (*ReplicaStatusRequest) ProtoMessage() {}
 
 func (x *ReplicaStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[14]
+	mi := &file_writ_node_v1_node_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1540,7 +1647,7 @@ func (x *ReplicaStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatusRequest.ProtoReflect.Descriptor instead.
 func (*ReplicaStatusRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{14}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReplicaStatusRequest) GetClusterId() string {
@@ -1595,7 +1702,7 @@ type ReplicaStatusResponse struct {
 
 func (x *ReplicaStatusResponse) Reset() {
 	*x = ReplicaStatusResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[15]
+	mi := &file_writ_node_v1_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1607,7 +1714,7 @@ func (x *ReplicaStatusResponse) String() string {
 func (*ReplicaStatusResponse) ProtoMessage() {}
 
 func (x *ReplicaStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[15]
+	mi := &file_writ_node_v1_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1620,7 +1727,7 @@ func (x *ReplicaStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatusResponse.ProtoReflect.Descriptor instead.
 func (*ReplicaStatusResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{15}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReplicaStatusResponse) GetNode() string {
@@ -1721,7 +1828,7 @@ type ReportRequest struct {
 
 func (x *ReportRequest) Reset() {
 	*x = ReportRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[16]
+	mi := &file_writ_node_v1_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1733,7 +1840,7 @@ func (x *ReportRequest) String() string {
 func (*ReportRequest) ProtoMessage() {}
 
 func (x *ReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[16]
+	mi := &file_writ_node_v1_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1746,7 +1853,7 @@ func (x *ReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportRequest.ProtoReflect.Descriptor instead.
 func (*ReportRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{16}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ReportRequest) GetClusterId() string {
@@ -1799,7 +1906,7 @@ type ReportResponse struct {
 
 func (x *ReportResponse) Reset() {
 	*x = ReportResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[17]
+	mi := &file_writ_node_v1_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1811,7 +1918,7 @@ func (x *ReportResponse) String() string {
 func (*ReportResponse) ProtoMessage() {}
 
 func (x *ReportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[17]
+	mi := &file_writ_node_v1_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1824,7 +1931,7 @@ func (x *ReportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportResponse.ProtoReflect.Descriptor instead.
 func (*ReportResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{17}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ReportResponse) GetShards() []*ShardStatus {
@@ -1917,7 +2024,7 @@ type RedeliverRequest struct {
 
 func (x *RedeliverRequest) Reset() {
 	*x = RedeliverRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[18]
+	mi := &file_writ_node_v1_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1929,7 +2036,7 @@ func (x *RedeliverRequest) String() string {
 func (*RedeliverRequest) ProtoMessage() {}
 
 func (x *RedeliverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[18]
+	mi := &file_writ_node_v1_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1942,7 +2049,7 @@ func (x *RedeliverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedeliverRequest.ProtoReflect.Descriptor instead.
 func (*RedeliverRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{18}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RedeliverRequest) GetClusterId() string {
@@ -1983,7 +2090,7 @@ type RedeliverResponse struct {
 
 func (x *RedeliverResponse) Reset() {
 	*x = RedeliverResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[19]
+	mi := &file_writ_node_v1_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1995,7 +2102,7 @@ func (x *RedeliverResponse) String() string {
 func (*RedeliverResponse) ProtoMessage() {}
 
 func (x *RedeliverResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[19]
+	mi := &file_writ_node_v1_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2008,7 +2115,7 @@ func (x *RedeliverResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedeliverResponse.ProtoReflect.Descriptor instead.
 func (*RedeliverResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{19}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RedeliverResponse) GetEnded() bool {
@@ -2028,7 +2135,7 @@ type RaiseFormatRequest struct {
 
 func (x *RaiseFormatRequest) Reset() {
 	*x = RaiseFormatRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[20]
+	mi := &file_writ_node_v1_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2040,7 +2147,7 @@ func (x *RaiseFormatRequest) String() string {
 func (*RaiseFormatRequest) ProtoMessage() {}
 
 func (x *RaiseFormatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[20]
+	mi := &file_writ_node_v1_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2053,7 +2160,7 @@ func (x *RaiseFormatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseFormatRequest.ProtoReflect.Descriptor instead.
 func (*RaiseFormatRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{20}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RaiseFormatRequest) GetClusterId() string {
@@ -2078,7 +2185,7 @@ type RaiseFormatResponse struct {
 
 func (x *RaiseFormatResponse) Reset() {
 	*x = RaiseFormatResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[21]
+	mi := &file_writ_node_v1_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2090,7 +2197,7 @@ func (x *RaiseFormatResponse) String() string {
 func (*RaiseFormatResponse) ProtoMessage() {}
 
 func (x *RaiseFormatResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[21]
+	mi := &file_writ_node_v1_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2103,7 +2210,7 @@ func (x *RaiseFormatResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseFormatResponse.ProtoReflect.Descriptor instead.
 func (*RaiseFormatResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{21}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{23}
 }
 
 type ShardSagasRequest struct {
@@ -2116,7 +2223,7 @@ type ShardSagasRequest struct {
 
 func (x *ShardSagasRequest) Reset() {
 	*x = ShardSagasRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[22]
+	mi := &file_writ_node_v1_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2128,7 +2235,7 @@ func (x *ShardSagasRequest) String() string {
 func (*ShardSagasRequest) ProtoMessage() {}
 
 func (x *ShardSagasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[22]
+	mi := &file_writ_node_v1_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2141,7 +2248,7 @@ func (x *ShardSagasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardSagasRequest.ProtoReflect.Descriptor instead.
 func (*ShardSagasRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{22}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ShardSagasRequest) GetClusterId() string {
@@ -2168,7 +2275,7 @@ type CountWaitingRequest struct {
 
 func (x *CountWaitingRequest) Reset() {
 	*x = CountWaitingRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[23]
+	mi := &file_writ_node_v1_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2180,7 +2287,7 @@ func (x *CountWaitingRequest) String() string {
 func (*CountWaitingRequest) ProtoMessage() {}
 
 func (x *CountWaitingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[23]
+	mi := &file_writ_node_v1_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2193,7 +2300,7 @@ func (x *CountWaitingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountWaitingRequest.ProtoReflect.Descriptor instead.
 func (*CountWaitingRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{23}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *CountWaitingRequest) GetClusterId() string {
@@ -2221,7 +2328,7 @@ type CountWaitingResponse struct {
 
 func (x *CountWaitingResponse) Reset() {
 	*x = CountWaitingResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[24]
+	mi := &file_writ_node_v1_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2233,7 +2340,7 @@ func (x *CountWaitingResponse) String() string {
 func (*CountWaitingResponse) ProtoMessage() {}
 
 func (x *CountWaitingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[24]
+	mi := &file_writ_node_v1_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2246,7 +2353,7 @@ func (x *CountWaitingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountWaitingResponse.ProtoReflect.Descriptor instead.
 func (*CountWaitingResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{24}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CountWaitingResponse) GetCounts() []*WaitingCount {
@@ -2280,7 +2387,7 @@ type WaitingCount struct {
 
 func (x *WaitingCount) Reset() {
 	*x = WaitingCount{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[25]
+	mi := &file_writ_node_v1_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2292,7 +2399,7 @@ func (x *WaitingCount) String() string {
 func (*WaitingCount) ProtoMessage() {}
 
 func (x *WaitingCount) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[25]
+	mi := &file_writ_node_v1_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2305,7 +2412,7 @@ func (x *WaitingCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitingCount.ProtoReflect.Descriptor instead.
 func (*WaitingCount) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{25}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *WaitingCount) GetMessage() string {
@@ -2360,7 +2467,7 @@ type SourceBacklogRequest struct {
 
 func (x *SourceBacklogRequest) Reset() {
 	*x = SourceBacklogRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[26]
+	mi := &file_writ_node_v1_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2372,7 +2479,7 @@ func (x *SourceBacklogRequest) String() string {
 func (*SourceBacklogRequest) ProtoMessage() {}
 
 func (x *SourceBacklogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[26]
+	mi := &file_writ_node_v1_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2385,7 +2492,7 @@ func (x *SourceBacklogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceBacklogRequest.ProtoReflect.Descriptor instead.
 func (*SourceBacklogRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{26}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SourceBacklogRequest) GetClusterId() string {
@@ -2412,7 +2519,7 @@ type SourceBacklogResponse struct {
 
 func (x *SourceBacklogResponse) Reset() {
 	*x = SourceBacklogResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[27]
+	mi := &file_writ_node_v1_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2424,7 +2531,7 @@ func (x *SourceBacklogResponse) String() string {
 func (*SourceBacklogResponse) ProtoMessage() {}
 
 func (x *SourceBacklogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[27]
+	mi := &file_writ_node_v1_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2437,7 +2544,7 @@ func (x *SourceBacklogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceBacklogResponse.ProtoReflect.Descriptor instead.
 func (*SourceBacklogResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{27}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *SourceBacklogResponse) GetRemainingRecords() uint64 {
@@ -2501,7 +2608,7 @@ type MetaState struct {
 
 func (x *MetaState) Reset() {
 	*x = MetaState{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[28]
+	mi := &file_writ_node_v1_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2513,7 +2620,7 @@ func (x *MetaState) String() string {
 func (*MetaState) ProtoMessage() {}
 
 func (x *MetaState) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[28]
+	mi := &file_writ_node_v1_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2526,7 +2633,7 @@ func (x *MetaState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetaState.ProtoReflect.Descriptor instead.
 func (*MetaState) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{28}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *MetaState) GetClusterId() string {
@@ -2715,7 +2822,7 @@ type Split struct {
 
 func (x *Split) Reset() {
 	*x = Split{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[29]
+	mi := &file_writ_node_v1_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2727,7 +2834,7 @@ func (x *Split) String() string {
 func (*Split) ProtoMessage() {}
 
 func (x *Split) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[29]
+	mi := &file_writ_node_v1_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2740,7 +2847,7 @@ func (x *Split) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Split.ProtoReflect.Descriptor instead.
 func (*Split) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{29}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Split) GetParent() uint32 {
@@ -2792,7 +2899,7 @@ type CrashCount struct {
 
 func (x *CrashCount) Reset() {
 	*x = CrashCount{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[30]
+	mi := &file_writ_node_v1_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2804,7 +2911,7 @@ func (x *CrashCount) String() string {
 func (*CrashCount) ProtoMessage() {}
 
 func (x *CrashCount) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[30]
+	mi := &file_writ_node_v1_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2817,7 +2924,7 @@ func (x *CrashCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CrashCount.ProtoReflect.Descriptor instead.
 func (*CrashCount) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{30}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CrashCount) GetWhat() string {
@@ -2860,7 +2967,7 @@ type BackupTimes struct {
 
 func (x *BackupTimes) Reset() {
 	*x = BackupTimes{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[31]
+	mi := &file_writ_node_v1_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2872,7 +2979,7 @@ func (x *BackupTimes) String() string {
 func (*BackupTimes) ProtoMessage() {}
 
 func (x *BackupTimes) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[31]
+	mi := &file_writ_node_v1_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2885,7 +2992,7 @@ func (x *BackupTimes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupTimes.ProtoReflect.Descriptor instead.
 func (*BackupTimes) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{31}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *BackupTimes) GetBackup() int64 {
@@ -2915,7 +3022,7 @@ type PausedDestination struct {
 
 func (x *PausedDestination) Reset() {
 	*x = PausedDestination{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[32]
+	mi := &file_writ_node_v1_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2927,7 +3034,7 @@ func (x *PausedDestination) String() string {
 func (*PausedDestination) ProtoMessage() {}
 
 func (x *PausedDestination) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[32]
+	mi := &file_writ_node_v1_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2940,7 +3047,7 @@ func (x *PausedDestination) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PausedDestination.ProtoReflect.Descriptor instead.
 func (*PausedDestination) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *PausedDestination) GetTenant() string {
@@ -2985,7 +3092,7 @@ type NodeEntry struct {
 
 func (x *NodeEntry) Reset() {
 	*x = NodeEntry{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[33]
+	mi := &file_writ_node_v1_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2997,7 +3104,7 @@ func (x *NodeEntry) String() string {
 func (*NodeEntry) ProtoMessage() {}
 
 func (x *NodeEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[33]
+	mi := &file_writ_node_v1_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3010,7 +3117,7 @@ func (x *NodeEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeEntry.ProtoReflect.Descriptor instead.
 func (*NodeEntry) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{33}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *NodeEntry) GetName() string {
@@ -3072,7 +3179,7 @@ type ShardPlacement struct {
 
 func (x *ShardPlacement) Reset() {
 	*x = ShardPlacement{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[34]
+	mi := &file_writ_node_v1_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3084,7 +3191,7 @@ func (x *ShardPlacement) String() string {
 func (*ShardPlacement) ProtoMessage() {}
 
 func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[34]
+	mi := &file_writ_node_v1_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3097,7 +3204,7 @@ func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPlacement.ProtoReflect.Descriptor instead.
 func (*ShardPlacement) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{34}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ShardPlacement) GetShard() uint32 {
@@ -3182,7 +3289,7 @@ type ReplicaPlacement struct {
 
 func (x *ReplicaPlacement) Reset() {
 	*x = ReplicaPlacement{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[35]
+	mi := &file_writ_node_v1_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3194,7 +3301,7 @@ func (x *ReplicaPlacement) String() string {
 func (*ReplicaPlacement) ProtoMessage() {}
 
 func (x *ReplicaPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[35]
+	mi := &file_writ_node_v1_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3207,7 +3314,7 @@ func (x *ReplicaPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaPlacement.ProtoReflect.Descriptor instead.
 func (*ReplicaPlacement) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{35}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ReplicaPlacement) GetNode() string {
@@ -3247,7 +3354,7 @@ type Contract struct {
 
 func (x *Contract) Reset() {
 	*x = Contract{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	mi := &file_writ_node_v1_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3259,7 +3366,7 @@ func (x *Contract) String() string {
 func (*Contract) ProtoMessage() {}
 
 func (x *Contract) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	mi := &file_writ_node_v1_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3272,7 +3379,7 @@ func (x *Contract) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contract.ProtoReflect.Descriptor instead.
 func (*Contract) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{36}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Contract) GetWindow() int64 {
@@ -3312,7 +3419,7 @@ type MetaCommand struct {
 
 func (x *MetaCommand) Reset() {
 	*x = MetaCommand{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	mi := &file_writ_node_v1_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3324,7 +3431,7 @@ func (x *MetaCommand) String() string {
 func (*MetaCommand) ProtoMessage() {}
 
 func (x *MetaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	mi := &file_writ_node_v1_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3337,7 +3444,7 @@ func (x *MetaCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetaCommand.ProtoReflect.Descriptor instead.
 func (*MetaCommand) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{37}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *MetaCommand) GetBaseVersion() uint64 {
@@ -3378,7 +3485,7 @@ type Patch struct {
 
 func (x *Patch) Reset() {
 	*x = Patch{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[38]
+	mi := &file_writ_node_v1_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3390,7 +3497,7 @@ func (x *Patch) String() string {
 func (*Patch) ProtoMessage() {}
 
 func (x *Patch) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[38]
+	mi := &file_writ_node_v1_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3403,7 +3510,7 @@ func (x *Patch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Patch.ProtoReflect.Descriptor instead.
 func (*Patch) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{38}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Patch) GetFields() []*FieldPatch {
@@ -3432,7 +3539,7 @@ type FieldPatch struct {
 
 func (x *FieldPatch) Reset() {
 	*x = FieldPatch{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[39]
+	mi := &file_writ_node_v1_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3444,7 +3551,7 @@ func (x *FieldPatch) String() string {
 func (*FieldPatch) ProtoMessage() {}
 
 func (x *FieldPatch) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[39]
+	mi := &file_writ_node_v1_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3457,7 +3564,7 @@ func (x *FieldPatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FieldPatch.ProtoReflect.Descriptor instead.
 func (*FieldPatch) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{39}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *FieldPatch) GetNumber() int32 {
@@ -3508,7 +3615,7 @@ type ListRun struct {
 
 func (x *ListRun) Reset() {
 	*x = ListRun{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[40]
+	mi := &file_writ_node_v1_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3520,7 +3627,7 @@ func (x *ListRun) String() string {
 func (*ListRun) ProtoMessage() {}
 
 func (x *ListRun) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[40]
+	mi := &file_writ_node_v1_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3533,7 +3640,7 @@ func (x *ListRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRun.ProtoReflect.Descriptor instead.
 func (*ListRun) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{40}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ListRun) GetInserted() uint32 {
@@ -3573,7 +3680,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[41]
+	mi := &file_writ_node_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3585,7 +3692,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[41]
+	mi := &file_writ_node_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3598,7 +3705,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{41}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *StatusRequest) GetLinks() bool {
@@ -3642,7 +3749,7 @@ type StopCheck struct {
 
 func (x *StopCheck) Reset() {
 	*x = StopCheck{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[42]
+	mi := &file_writ_node_v1_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3654,7 +3761,7 @@ func (x *StopCheck) String() string {
 func (*StopCheck) ProtoMessage() {}
 
 func (x *StopCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[42]
+	mi := &file_writ_node_v1_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3667,7 +3774,7 @@ func (x *StopCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopCheck.ProtoReflect.Descriptor instead.
 func (*StopCheck) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{42}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *StopCheck) GetNode() string {
@@ -3706,7 +3813,7 @@ type StopReservation struct {
 
 func (x *StopReservation) Reset() {
 	*x = StopReservation{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[43]
+	mi := &file_writ_node_v1_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3718,7 +3825,7 @@ func (x *StopReservation) String() string {
 func (*StopReservation) ProtoMessage() {}
 
 func (x *StopReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[43]
+	mi := &file_writ_node_v1_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3731,7 +3838,7 @@ func (x *StopReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopReservation.ProtoReflect.Descriptor instead.
 func (*StopReservation) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{43}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *StopReservation) GetNumber() uint64 {
@@ -3775,7 +3882,7 @@ type ReserveStopRequest struct {
 
 func (x *ReserveStopRequest) Reset() {
 	*x = ReserveStopRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[44]
+	mi := &file_writ_node_v1_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3787,7 +3894,7 @@ func (x *ReserveStopRequest) String() string {
 func (*ReserveStopRequest) ProtoMessage() {}
 
 func (x *ReserveStopRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[44]
+	mi := &file_writ_node_v1_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3800,7 +3907,7 @@ func (x *ReserveStopRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveStopRequest.ProtoReflect.Descriptor instead.
 func (*ReserveStopRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{44}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ReserveStopRequest) GetNode() string {
@@ -3834,7 +3941,7 @@ type ReserveStopResponse struct {
 
 func (x *ReserveStopResponse) Reset() {
 	*x = ReserveStopResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[45]
+	mi := &file_writ_node_v1_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3846,7 +3953,7 @@ func (x *ReserveStopResponse) String() string {
 func (*ReserveStopResponse) ProtoMessage() {}
 
 func (x *ReserveStopResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[45]
+	mi := &file_writ_node_v1_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3859,7 +3966,7 @@ func (x *ReserveStopResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveStopResponse.ProtoReflect.Descriptor instead.
 func (*ReserveStopResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{45}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ReserveStopResponse) GetCheck() *StopCheck {
@@ -3889,7 +3996,7 @@ type KindSchema struct {
 
 func (x *KindSchema) Reset() {
 	*x = KindSchema{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[46]
+	mi := &file_writ_node_v1_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3901,7 +4008,7 @@ func (x *KindSchema) String() string {
 func (*KindSchema) ProtoMessage() {}
 
 func (x *KindSchema) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[46]
+	mi := &file_writ_node_v1_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3914,7 +4021,7 @@ func (x *KindSchema) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindSchema.ProtoReflect.Descriptor instead.
 func (*KindSchema) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{46}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *KindSchema) GetState() string {
@@ -3997,7 +4104,7 @@ type KindOptions struct {
 
 func (x *KindOptions) Reset() {
 	*x = KindOptions{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[47]
+	mi := &file_writ_node_v1_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4009,7 +4116,7 @@ func (x *KindOptions) String() string {
 func (*KindOptions) ProtoMessage() {}
 
 func (x *KindOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[47]
+	mi := &file_writ_node_v1_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4022,7 +4129,7 @@ func (x *KindOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindOptions.ProtoReflect.Descriptor instead.
 func (*KindOptions) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *KindOptions) GetWindow() int64 {
@@ -4119,7 +4226,7 @@ type SchemaHistory struct {
 
 func (x *SchemaHistory) Reset() {
 	*x = SchemaHistory{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[48]
+	mi := &file_writ_node_v1_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4131,7 +4238,7 @@ func (x *SchemaHistory) String() string {
 func (*SchemaHistory) ProtoMessage() {}
 
 func (x *SchemaHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[48]
+	mi := &file_writ_node_v1_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4144,7 +4251,7 @@ func (x *SchemaHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SchemaHistory.ProtoReflect.Descriptor instead.
 func (*SchemaHistory) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{48}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *SchemaHistory) GetPrograms() map[string]*ProgramHistory {
@@ -4194,7 +4301,7 @@ type ProgramHistory struct {
 
 func (x *ProgramHistory) Reset() {
 	*x = ProgramHistory{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	mi := &file_writ_node_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4206,7 +4313,7 @@ func (x *ProgramHistory) String() string {
 func (*ProgramHistory) ProtoMessage() {}
 
 func (x *ProgramHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	mi := &file_writ_node_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4219,7 +4326,7 @@ func (x *ProgramHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProgramHistory.ProtoReflect.Descriptor instead.
 func (*ProgramHistory) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ProgramHistory) GetKinds() map[string]*KindHistory {
@@ -4276,7 +4383,7 @@ type KindHistory struct {
 
 func (x *KindHistory) Reset() {
 	*x = KindHistory{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	mi := &file_writ_node_v1_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4288,7 +4395,7 @@ func (x *KindHistory) String() string {
 func (*KindHistory) ProtoMessage() {}
 
 func (x *KindHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	mi := &file_writ_node_v1_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4301,7 +4408,7 @@ func (x *KindHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindHistory.ProtoReflect.Descriptor instead.
 func (*KindHistory) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *KindHistory) GetSchema() *KindSchema {
@@ -4356,7 +4463,7 @@ type GetSchemaHistoryRequest struct {
 
 func (x *GetSchemaHistoryRequest) Reset() {
 	*x = GetSchemaHistoryRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[51]
+	mi := &file_writ_node_v1_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4368,7 +4475,7 @@ func (x *GetSchemaHistoryRequest) String() string {
 func (*GetSchemaHistoryRequest) ProtoMessage() {}
 
 func (x *GetSchemaHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[51]
+	mi := &file_writ_node_v1_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4381,7 +4488,7 @@ func (x *GetSchemaHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSchemaHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetSchemaHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *GetSchemaHistoryRequest) GetCurrent() bool {
@@ -4404,7 +4511,7 @@ type GetSchemaHistoryResponse struct {
 
 func (x *GetSchemaHistoryResponse) Reset() {
 	*x = GetSchemaHistoryResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[52]
+	mi := &file_writ_node_v1_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4416,7 +4523,7 @@ func (x *GetSchemaHistoryResponse) String() string {
 func (*GetSchemaHistoryResponse) ProtoMessage() {}
 
 func (x *GetSchemaHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[52]
+	mi := &file_writ_node_v1_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4429,7 +4536,7 @@ func (x *GetSchemaHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSchemaHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetSchemaHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *GetSchemaHistoryResponse) GetHistory() *SchemaHistory {
@@ -4475,7 +4582,7 @@ type KindRecord struct {
 
 func (x *KindRecord) Reset() {
 	*x = KindRecord{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[53]
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4487,7 +4594,7 @@ func (x *KindRecord) String() string {
 func (*KindRecord) ProtoMessage() {}
 
 func (x *KindRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[53]
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4500,7 +4607,7 @@ func (x *KindRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindRecord.ProtoReflect.Descriptor instead.
 func (*KindRecord) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{53}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *KindRecord) GetSchema() *KindSchema {
@@ -4564,7 +4671,7 @@ type RecordKindsRequest struct {
 
 func (x *RecordKindsRequest) Reset() {
 	*x = RecordKindsRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[54]
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4576,7 +4683,7 @@ func (x *RecordKindsRequest) String() string {
 func (*RecordKindsRequest) ProtoMessage() {}
 
 func (x *RecordKindsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[54]
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4589,7 +4696,7 @@ func (x *RecordKindsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordKindsRequest.ProtoReflect.Descriptor instead.
 func (*RecordKindsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RecordKindsRequest) GetClusterId() string {
@@ -4653,7 +4760,7 @@ type RecordKindsResponse struct {
 
 func (x *RecordKindsResponse) Reset() {
 	*x = RecordKindsResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4665,7 +4772,7 @@ func (x *RecordKindsResponse) String() string {
 func (*RecordKindsResponse) ProtoMessage() {}
 
 func (x *RecordKindsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4678,7 +4785,7 @@ func (x *RecordKindsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordKindsResponse.ProtoReflect.Descriptor instead.
 func (*RecordKindsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RecordKindsResponse) GetVersion() uint64 {
@@ -4706,7 +4813,7 @@ type AcceptKindsRequest struct {
 
 func (x *AcceptKindsRequest) Reset() {
 	*x = AcceptKindsRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4718,7 +4825,7 @@ func (x *AcceptKindsRequest) String() string {
 func (*AcceptKindsRequest) ProtoMessage() {}
 
 func (x *AcceptKindsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4731,7 +4838,7 @@ func (x *AcceptKindsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptKindsRequest.ProtoReflect.Descriptor instead.
 func (*AcceptKindsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *AcceptKindsRequest) GetNode() string {
@@ -4759,7 +4866,7 @@ type AcceptKindsResponse struct {
 
 func (x *AcceptKindsResponse) Reset() {
 	*x = AcceptKindsResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4771,7 +4878,7 @@ func (x *AcceptKindsResponse) String() string {
 func (*AcceptKindsResponse) ProtoMessage() {}
 
 func (x *AcceptKindsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4784,7 +4891,7 @@ func (x *AcceptKindsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptKindsResponse.ProtoReflect.Descriptor instead.
 func (*AcceptKindsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *AcceptKindsResponse) GetChanges() []string {
@@ -4855,7 +4962,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4867,7 +4974,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4880,7 +4987,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *StatusResponse) GetNode() string {
@@ -5108,7 +5215,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5120,7 +5227,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5133,7 +5240,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ShardStatus) GetShard() uint32 {
@@ -5339,7 +5446,7 @@ type MemberStatus struct {
 
 func (x *MemberStatus) Reset() {
 	*x = MemberStatus{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5351,7 +5458,7 @@ func (x *MemberStatus) String() string {
 func (*MemberStatus) ProtoMessage() {}
 
 func (x *MemberStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5364,7 +5471,7 @@ func (x *MemberStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStatus.ProtoReflect.Descriptor instead.
 func (*MemberStatus) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *MemberStatus) GetName() string {
@@ -5453,7 +5560,7 @@ type AuditShardRequest struct {
 
 func (x *AuditShardRequest) Reset() {
 	*x = AuditShardRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5465,7 +5572,7 @@ func (x *AuditShardRequest) String() string {
 func (*AuditShardRequest) ProtoMessage() {}
 
 func (x *AuditShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5478,7 +5585,7 @@ func (x *AuditShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditShardRequest.ProtoReflect.Descriptor instead.
 func (*AuditShardRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *AuditShardRequest) GetShard() uint32 {
@@ -5539,7 +5646,7 @@ type AuditShardResponse struct {
 
 func (x *AuditShardResponse) Reset() {
 	*x = AuditShardResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5551,7 +5658,7 @@ func (x *AuditShardResponse) String() string {
 func (*AuditShardResponse) ProtoMessage() {}
 
 func (x *AuditShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5564,7 +5671,7 @@ func (x *AuditShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditShardResponse.ProtoReflect.Descriptor instead.
 func (*AuditShardResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *AuditShardResponse) GetShard() uint32 {
@@ -5693,7 +5800,7 @@ type LaneComparison struct {
 
 func (x *LaneComparison) Reset() {
 	*x = LaneComparison{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5705,7 +5812,7 @@ func (x *LaneComparison) String() string {
 func (*LaneComparison) ProtoMessage() {}
 
 func (x *LaneComparison) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5718,7 +5825,7 @@ func (x *LaneComparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneComparison.ProtoReflect.Descriptor instead.
 func (*LaneComparison) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *LaneComparison) GetPhantoms() uint64 {
@@ -5784,7 +5891,7 @@ type ReplicaHash struct {
 
 func (x *ReplicaHash) Reset() {
 	*x = ReplicaHash{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5796,7 +5903,7 @@ func (x *ReplicaHash) String() string {
 func (*ReplicaHash) ProtoMessage() {}
 
 func (x *ReplicaHash) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5809,7 +5916,7 @@ func (x *ReplicaHash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaHash.ProtoReflect.Descriptor instead.
 func (*ReplicaHash) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ReplicaHash) GetNode() string {
@@ -5852,7 +5959,7 @@ type AuditLanesRequest struct {
 
 func (x *AuditLanesRequest) Reset() {
 	*x = AuditLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5864,7 +5971,7 @@ func (x *AuditLanesRequest) String() string {
 func (*AuditLanesRequest) ProtoMessage() {}
 
 func (x *AuditLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5877,7 +5984,7 @@ func (x *AuditLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLanesRequest.ProtoReflect.Descriptor instead.
 func (*AuditLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *AuditLanesRequest) GetShard() uint32 {
@@ -5917,7 +6024,7 @@ type AuditLane struct {
 
 func (x *AuditLane) Reset() {
 	*x = AuditLane{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5929,7 +6036,7 @@ func (x *AuditLane) String() string {
 func (*AuditLane) ProtoMessage() {}
 
 func (x *AuditLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5942,7 +6049,7 @@ func (x *AuditLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLane.ProtoReflect.Descriptor instead.
 func (*AuditLane) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *AuditLane) GetSource() *v11.Ref {
@@ -6020,7 +6127,7 @@ type DiskProbeRequest struct {
 
 func (x *DiskProbeRequest) Reset() {
 	*x = DiskProbeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6032,7 +6139,7 @@ func (x *DiskProbeRequest) String() string {
 func (*DiskProbeRequest) ProtoMessage() {}
 
 func (x *DiskProbeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6045,7 +6152,7 @@ func (x *DiskProbeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskProbeRequest.ProtoReflect.Descriptor instead.
 func (*DiskProbeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *DiskProbeRequest) GetSamples() uint32 {
@@ -6074,7 +6181,7 @@ type CompactReplicaRequest struct {
 
 func (x *CompactReplicaRequest) Reset() {
 	*x = CompactReplicaRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6086,7 +6193,7 @@ func (x *CompactReplicaRequest) String() string {
 func (*CompactReplicaRequest) ProtoMessage() {}
 
 func (x *CompactReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6099,7 +6206,7 @@ func (x *CompactReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactReplicaRequest.ProtoReflect.Descriptor instead.
 func (*CompactReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *CompactReplicaRequest) GetShard() uint32 {
@@ -6134,7 +6241,7 @@ type CompactReplicaResponse struct {
 
 func (x *CompactReplicaResponse) Reset() {
 	*x = CompactReplicaResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6146,7 +6253,7 @@ func (x *CompactReplicaResponse) String() string {
 func (*CompactReplicaResponse) ProtoMessage() {}
 
 func (x *CompactReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6159,7 +6266,7 @@ func (x *CompactReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactReplicaResponse.ProtoReflect.Descriptor instead.
 func (*CompactReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *CompactReplicaResponse) GetBytesBefore() int64 {
@@ -6187,7 +6294,7 @@ type DiskProbeResponse struct {
 
 func (x *DiskProbeResponse) Reset() {
 	*x = DiskProbeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6199,7 +6306,7 @@ func (x *DiskProbeResponse) String() string {
 func (*DiskProbeResponse) ProtoMessage() {}
 
 func (x *DiskProbeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6212,7 +6319,7 @@ func (x *DiskProbeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskProbeResponse.ProtoReflect.Descriptor instead.
 func (*DiskProbeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *DiskProbeResponse) GetFdatasyncP50() int64 {
@@ -6244,7 +6351,7 @@ type ListLanesRequest struct {
 
 func (x *ListLanesRequest) Reset() {
 	*x = ListLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[71]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6256,7 +6363,7 @@ func (x *ListLanesRequest) String() string {
 func (*ListLanesRequest) ProtoMessage() {}
 
 func (x *ListLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[71]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6269,7 +6376,7 @@ func (x *ListLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLanesRequest.ProtoReflect.Descriptor instead.
 func (*ListLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ListLanesRequest) GetShard() uint32 {
@@ -6323,7 +6430,7 @@ type LaneFilter struct {
 
 func (x *LaneFilter) Reset() {
 	*x = LaneFilter{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[72]
+	mi := &file_writ_node_v1_node_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6335,7 +6442,7 @@ func (x *LaneFilter) String() string {
 func (*LaneFilter) ProtoMessage() {}
 
 func (x *LaneFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[72]
+	mi := &file_writ_node_v1_node_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6348,7 +6455,7 @@ func (x *LaneFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneFilter.ProtoReflect.Descriptor instead.
 func (*LaneFilter) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{72}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *LaneFilter) GetTenant() string {
@@ -6408,7 +6515,7 @@ type LaneInfo struct {
 
 func (x *LaneInfo) Reset() {
 	*x = LaneInfo{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[73]
+	mi := &file_writ_node_v1_node_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6420,7 +6527,7 @@ func (x *LaneInfo) String() string {
 func (*LaneInfo) ProtoMessage() {}
 
 func (x *LaneInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[73]
+	mi := &file_writ_node_v1_node_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6433,7 +6540,7 @@ func (x *LaneInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneInfo.ProtoReflect.Descriptor instead.
 func (*LaneInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{73}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *LaneInfo) GetSource() *v11.Ref {
@@ -6477,7 +6584,7 @@ type ShowLaneRequest struct {
 
 func (x *ShowLaneRequest) Reset() {
 	*x = ShowLaneRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[74]
+	mi := &file_writ_node_v1_node_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6489,7 +6596,7 @@ func (x *ShowLaneRequest) String() string {
 func (*ShowLaneRequest) ProtoMessage() {}
 
 func (x *ShowLaneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[74]
+	mi := &file_writ_node_v1_node_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6502,7 +6609,7 @@ func (x *ShowLaneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowLaneRequest.ProtoReflect.Descriptor instead.
 func (*ShowLaneRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{74}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ShowLaneRequest) GetLane() *LaneName {
@@ -6539,7 +6646,7 @@ type ShowLaneResponse struct {
 
 func (x *ShowLaneResponse) Reset() {
 	*x = ShowLaneResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[75]
+	mi := &file_writ_node_v1_node_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6551,7 +6658,7 @@ func (x *ShowLaneResponse) String() string {
 func (*ShowLaneResponse) ProtoMessage() {}
 
 func (x *ShowLaneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[75]
+	mi := &file_writ_node_v1_node_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6564,7 +6671,7 @@ func (x *ShowLaneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowLaneResponse.ProtoReflect.Descriptor instead.
 func (*ShowLaneResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{75}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ShowLaneResponse) GetLane() *LaneInfo {
@@ -6607,7 +6714,7 @@ type ChangeLaneRequest struct {
 
 func (x *ChangeLaneRequest) Reset() {
 	*x = ChangeLaneRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[76]
+	mi := &file_writ_node_v1_node_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6619,7 +6726,7 @@ func (x *ChangeLaneRequest) String() string {
 func (*ChangeLaneRequest) ProtoMessage() {}
 
 func (x *ChangeLaneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[76]
+	mi := &file_writ_node_v1_node_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6632,7 +6739,7 @@ func (x *ChangeLaneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLaneRequest.ProtoReflect.Descriptor instead.
 func (*ChangeLaneRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{76}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ChangeLaneRequest) GetLane() *LaneName {
@@ -6687,7 +6794,7 @@ type ChangeLaneResponse struct {
 
 func (x *ChangeLaneResponse) Reset() {
 	*x = ChangeLaneResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	mi := &file_writ_node_v1_node_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6699,7 +6806,7 @@ func (x *ChangeLaneResponse) String() string {
 func (*ChangeLaneResponse) ProtoMessage() {}
 
 func (x *ChangeLaneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	mi := &file_writ_node_v1_node_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6712,7 +6819,7 @@ func (x *ChangeLaneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLaneResponse.ProtoReflect.Descriptor instead.
 func (*ChangeLaneResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{77}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ChangeLaneResponse) GetLane() *LaneInfo {
@@ -6737,7 +6844,7 @@ type ListOutboxRequest struct {
 
 func (x *ListOutboxRequest) Reset() {
 	*x = ListOutboxRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	mi := &file_writ_node_v1_node_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6749,7 +6856,7 @@ func (x *ListOutboxRequest) String() string {
 func (*ListOutboxRequest) ProtoMessage() {}
 
 func (x *ListOutboxRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	mi := &file_writ_node_v1_node_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6762,7 +6869,7 @@ func (x *ListOutboxRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOutboxRequest.ProtoReflect.Descriptor instead.
 func (*ListOutboxRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{78}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListOutboxRequest) GetShard() uint32 {
@@ -6813,7 +6920,7 @@ type OutboxRow struct {
 
 func (x *OutboxRow) Reset() {
 	*x = OutboxRow{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[79]
+	mi := &file_writ_node_v1_node_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6825,7 +6932,7 @@ func (x *OutboxRow) String() string {
 func (*OutboxRow) ProtoMessage() {}
 
 func (x *OutboxRow) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[79]
+	mi := &file_writ_node_v1_node_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6838,7 +6945,7 @@ func (x *OutboxRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutboxRow.ProtoReflect.Descriptor instead.
 func (*OutboxRow) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{79}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *OutboxRow) GetRow() *v11.Row {
@@ -6889,7 +6996,7 @@ type ListTimersRequest struct {
 
 func (x *ListTimersRequest) Reset() {
 	*x = ListTimersRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[80]
+	mi := &file_writ_node_v1_node_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6901,7 +7008,7 @@ func (x *ListTimersRequest) String() string {
 func (*ListTimersRequest) ProtoMessage() {}
 
 func (x *ListTimersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[80]
+	mi := &file_writ_node_v1_node_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6914,7 +7021,7 @@ func (x *ListTimersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTimersRequest.ProtoReflect.Descriptor instead.
 func (*ListTimersRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{80}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListTimersRequest) GetShard() uint32 {
@@ -7008,7 +7115,7 @@ type ChangeTimerRequest struct {
 
 func (x *ChangeTimerRequest) Reset() {
 	*x = ChangeTimerRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[81]
+	mi := &file_writ_node_v1_node_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7020,7 +7127,7 @@ func (x *ChangeTimerRequest) String() string {
 func (*ChangeTimerRequest) ProtoMessage() {}
 
 func (x *ChangeTimerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[81]
+	mi := &file_writ_node_v1_node_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7033,7 +7140,7 @@ func (x *ChangeTimerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeTimerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeTimerRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{81}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ChangeTimerRequest) GetEntity() *v11.Ref {
@@ -7072,7 +7179,7 @@ type ChangeTimerResponse struct {
 
 func (x *ChangeTimerResponse) Reset() {
 	*x = ChangeTimerResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[82]
+	mi := &file_writ_node_v1_node_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7084,7 +7191,7 @@ func (x *ChangeTimerResponse) String() string {
 func (*ChangeTimerResponse) ProtoMessage() {}
 
 func (x *ChangeTimerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[82]
+	mi := &file_writ_node_v1_node_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7097,7 +7204,7 @@ func (x *ChangeTimerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeTimerResponse.ProtoReflect.Descriptor instead.
 func (*ChangeTimerResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{82}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{84}
 }
 
 type DeleteEntitiesRequest struct {
@@ -7112,7 +7219,7 @@ type DeleteEntitiesRequest struct {
 
 func (x *DeleteEntitiesRequest) Reset() {
 	*x = DeleteEntitiesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[83]
+	mi := &file_writ_node_v1_node_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7124,7 +7231,7 @@ func (x *DeleteEntitiesRequest) String() string {
 func (*DeleteEntitiesRequest) ProtoMessage() {}
 
 func (x *DeleteEntitiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[83]
+	mi := &file_writ_node_v1_node_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7137,7 +7244,7 @@ func (x *DeleteEntitiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteEntitiesRequest.ProtoReflect.Descriptor instead.
 func (*DeleteEntitiesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{83}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *DeleteEntitiesRequest) GetTenant() string {
@@ -7169,7 +7276,7 @@ type DeleteEntitiesResponse struct {
 
 func (x *DeleteEntitiesResponse) Reset() {
 	*x = DeleteEntitiesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[84]
+	mi := &file_writ_node_v1_node_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7181,7 +7288,7 @@ func (x *DeleteEntitiesResponse) String() string {
 func (*DeleteEntitiesResponse) ProtoMessage() {}
 
 func (x *DeleteEntitiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[84]
+	mi := &file_writ_node_v1_node_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7194,7 +7301,7 @@ func (x *DeleteEntitiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteEntitiesResponse.ProtoReflect.Descriptor instead.
 func (*DeleteEntitiesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{84}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{86}
 }
 
 // TimerInfo is a timer with its name.
@@ -7217,7 +7324,7 @@ type TimerInfo struct {
 
 func (x *TimerInfo) Reset() {
 	*x = TimerInfo{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[85]
+	mi := &file_writ_node_v1_node_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7229,7 +7336,7 @@ func (x *TimerInfo) String() string {
 func (*TimerInfo) ProtoMessage() {}
 
 func (x *TimerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[85]
+	mi := &file_writ_node_v1_node_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7242,7 +7349,7 @@ func (x *TimerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimerInfo.ProtoReflect.Descriptor instead.
 func (*TimerInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{85}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *TimerInfo) GetEntity() *v11.Ref {
@@ -7306,7 +7413,7 @@ type ListBusiestRequest struct {
 
 func (x *ListBusiestRequest) Reset() {
 	*x = ListBusiestRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[86]
+	mi := &file_writ_node_v1_node_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7318,7 +7425,7 @@ func (x *ListBusiestRequest) String() string {
 func (*ListBusiestRequest) ProtoMessage() {}
 
 func (x *ListBusiestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[86]
+	mi := &file_writ_node_v1_node_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7331,7 +7438,7 @@ func (x *ListBusiestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBusiestRequest.ProtoReflect.Descriptor instead.
 func (*ListBusiestRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{86}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ListBusiestRequest) GetNode() string {
@@ -7358,7 +7465,7 @@ type ListBusiestResponse struct {
 
 func (x *ListBusiestResponse) Reset() {
 	*x = ListBusiestResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[87]
+	mi := &file_writ_node_v1_node_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7370,7 +7477,7 @@ func (x *ListBusiestResponse) String() string {
 func (*ListBusiestResponse) ProtoMessage() {}
 
 func (x *ListBusiestResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[87]
+	mi := &file_writ_node_v1_node_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7383,7 +7490,7 @@ func (x *ListBusiestResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBusiestResponse.ProtoReflect.Descriptor instead.
 func (*ListBusiestResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{87}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ListBusiestResponse) GetEntities() []*BusyEntity {
@@ -7417,7 +7524,7 @@ type BusyEntity struct {
 
 func (x *BusyEntity) Reset() {
 	*x = BusyEntity{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[88]
+	mi := &file_writ_node_v1_node_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7429,7 +7536,7 @@ func (x *BusyEntity) String() string {
 func (*BusyEntity) ProtoMessage() {}
 
 func (x *BusyEntity) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[88]
+	mi := &file_writ_node_v1_node_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7442,7 +7549,7 @@ func (x *BusyEntity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BusyEntity.ProtoReflect.Descriptor instead.
 func (*BusyEntity) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{88}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *BusyEntity) GetEntity() *v11.Ref {
@@ -7525,7 +7632,7 @@ type ListCrashesRequest struct {
 
 func (x *ListCrashesRequest) Reset() {
 	*x = ListCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[89]
+	mi := &file_writ_node_v1_node_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7537,7 +7644,7 @@ func (x *ListCrashesRequest) String() string {
 func (*ListCrashesRequest) ProtoMessage() {}
 
 func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[89]
+	mi := &file_writ_node_v1_node_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7550,7 +7657,7 @@ func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ListCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{89}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ListCrashesRequest) GetNode() string {
@@ -7577,7 +7684,7 @@ type Crash struct {
 
 func (x *Crash) Reset() {
 	*x = Crash{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[90]
+	mi := &file_writ_node_v1_node_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7589,7 +7696,7 @@ func (x *Crash) String() string {
 func (*Crash) ProtoMessage() {}
 
 func (x *Crash) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[90]
+	mi := &file_writ_node_v1_node_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7602,7 +7709,7 @@ func (x *Crash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crash.ProtoReflect.Descriptor instead.
 func (*Crash) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{90}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Crash) GetWhat() string {
@@ -7650,7 +7757,7 @@ type ListCrashesResponse struct {
 
 func (x *ListCrashesResponse) Reset() {
 	*x = ListCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[91]
+	mi := &file_writ_node_v1_node_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7662,7 +7769,7 @@ func (x *ListCrashesResponse) String() string {
 func (*ListCrashesResponse) ProtoMessage() {}
 
 func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[91]
+	mi := &file_writ_node_v1_node_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7675,7 +7782,7 @@ func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ListCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{91}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ListCrashesResponse) GetNode() string {
@@ -7704,7 +7811,7 @@ type ForgetCrashesRequest struct {
 
 func (x *ForgetCrashesRequest) Reset() {
 	*x = ForgetCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[92]
+	mi := &file_writ_node_v1_node_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7716,7 +7823,7 @@ func (x *ForgetCrashesRequest) String() string {
 func (*ForgetCrashesRequest) ProtoMessage() {}
 
 func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[92]
+	mi := &file_writ_node_v1_node_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7729,7 +7836,7 @@ func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{92}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ForgetCrashesRequest) GetNode() string {
@@ -7757,7 +7864,7 @@ type ForgetCrashesResponse struct {
 
 func (x *ForgetCrashesResponse) Reset() {
 	*x = ForgetCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[93]
+	mi := &file_writ_node_v1_node_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7769,7 +7876,7 @@ func (x *ForgetCrashesResponse) String() string {
 func (*ForgetCrashesResponse) ProtoMessage() {}
 
 func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[93]
+	mi := &file_writ_node_v1_node_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7782,7 +7889,7 @@ func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{93}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ForgetCrashesResponse) GetNode() string {
@@ -7809,7 +7916,7 @@ type SetNodeStateRequest struct {
 
 func (x *SetNodeStateRequest) Reset() {
 	*x = SetNodeStateRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[94]
+	mi := &file_writ_node_v1_node_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7821,7 +7928,7 @@ func (x *SetNodeStateRequest) String() string {
 func (*SetNodeStateRequest) ProtoMessage() {}
 
 func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[94]
+	mi := &file_writ_node_v1_node_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7834,7 +7941,7 @@ func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateRequest.ProtoReflect.Descriptor instead.
 func (*SetNodeStateRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{94}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *SetNodeStateRequest) GetNode() string {
@@ -7861,7 +7968,7 @@ type SetNodeStateResponse struct {
 
 func (x *SetNodeStateResponse) Reset() {
 	*x = SetNodeStateResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[95]
+	mi := &file_writ_node_v1_node_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7873,7 +7980,7 @@ func (x *SetNodeStateResponse) String() string {
 func (*SetNodeStateResponse) ProtoMessage() {}
 
 func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[95]
+	mi := &file_writ_node_v1_node_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7886,7 +7993,7 @@ func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateResponse.ProtoReflect.Descriptor instead.
 func (*SetNodeStateResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{95}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *SetNodeStateResponse) GetVersion() uint64 {
@@ -7909,7 +8016,7 @@ type MoveShardRequest struct {
 
 func (x *MoveShardRequest) Reset() {
 	*x = MoveShardRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[96]
+	mi := &file_writ_node_v1_node_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7921,7 +8028,7 @@ func (x *MoveShardRequest) String() string {
 func (*MoveShardRequest) ProtoMessage() {}
 
 func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[96]
+	mi := &file_writ_node_v1_node_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7934,7 +8041,7 @@ func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardRequest.ProtoReflect.Descriptor instead.
 func (*MoveShardRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{96}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *MoveShardRequest) GetShard() uint32 {
@@ -7968,7 +8075,7 @@ type MoveShardResponse struct {
 
 func (x *MoveShardResponse) Reset() {
 	*x = MoveShardResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[97]
+	mi := &file_writ_node_v1_node_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7980,7 +8087,7 @@ func (x *MoveShardResponse) String() string {
 func (*MoveShardResponse) ProtoMessage() {}
 
 func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[97]
+	mi := &file_writ_node_v1_node_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7993,7 +8100,7 @@ func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardResponse.ProtoReflect.Descriptor instead.
 func (*MoveShardResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{97}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *MoveShardResponse) GetVersion() uint64 {
@@ -8011,7 +8118,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[98]
+	mi := &file_writ_node_v1_node_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8023,7 +8130,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[98]
+	mi := &file_writ_node_v1_node_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8036,7 +8143,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{98}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{100}
 }
 
 // UpgradeResponse tells the active format before and after.
@@ -8050,7 +8157,7 @@ type UpgradeResponse struct {
 
 func (x *UpgradeResponse) Reset() {
 	*x = UpgradeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[99]
+	mi := &file_writ_node_v1_node_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8062,7 +8169,7 @@ func (x *UpgradeResponse) String() string {
 func (*UpgradeResponse) ProtoMessage() {}
 
 func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[99]
+	mi := &file_writ_node_v1_node_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8075,7 +8182,7 @@ func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeResponse.ProtoReflect.Descriptor instead.
 func (*UpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{99}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *UpgradeResponse) GetFrom() uint32 {
@@ -8106,7 +8213,7 @@ type SetContractRequest struct {
 
 func (x *SetContractRequest) Reset() {
 	*x = SetContractRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[100]
+	mi := &file_writ_node_v1_node_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8118,7 +8225,7 @@ func (x *SetContractRequest) String() string {
 func (*SetContractRequest) ProtoMessage() {}
 
 func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[100]
+	mi := &file_writ_node_v1_node_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8131,7 +8238,7 @@ func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractRequest.ProtoReflect.Descriptor instead.
 func (*SetContractRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{100}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *SetContractRequest) GetWindow() int64 {
@@ -8165,7 +8272,7 @@ type SetContractResponse struct {
 
 func (x *SetContractResponse) Reset() {
 	*x = SetContractResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[101]
+	mi := &file_writ_node_v1_node_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8177,7 +8284,7 @@ func (x *SetContractResponse) String() string {
 func (*SetContractResponse) ProtoMessage() {}
 
 func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[101]
+	mi := &file_writ_node_v1_node_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8190,7 +8297,7 @@ func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractResponse.ProtoReflect.Descriptor instead.
 func (*SetContractResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{101}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *SetContractResponse) GetContract() *Contract {
@@ -8211,7 +8318,7 @@ type PauseDestinationRequest struct {
 
 func (x *PauseDestinationRequest) Reset() {
 	*x = PauseDestinationRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[102]
+	mi := &file_writ_node_v1_node_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8223,7 +8330,7 @@ func (x *PauseDestinationRequest) String() string {
 func (*PauseDestinationRequest) ProtoMessage() {}
 
 func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[102]
+	mi := &file_writ_node_v1_node_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8236,7 +8343,7 @@ func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationRequest.ProtoReflect.Descriptor instead.
 func (*PauseDestinationRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{102}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *PauseDestinationRequest) GetDestination() *PausedDestination {
@@ -8263,7 +8370,7 @@ type PauseDestinationResponse struct {
 
 func (x *PauseDestinationResponse) Reset() {
 	*x = PauseDestinationResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[103]
+	mi := &file_writ_node_v1_node_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8275,7 +8382,7 @@ func (x *PauseDestinationResponse) String() string {
 func (*PauseDestinationResponse) ProtoMessage() {}
 
 func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[103]
+	mi := &file_writ_node_v1_node_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8288,7 +8395,7 @@ func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationResponse.ProtoReflect.Descriptor instead.
 func (*PauseDestinationResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{103}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *PauseDestinationResponse) GetPaused() []*PausedDestination {
@@ -8309,7 +8416,7 @@ type LaneName struct {
 
 func (x *LaneName) Reset() {
 	*x = LaneName{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[104]
+	mi := &file_writ_node_v1_node_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8321,7 +8428,7 @@ func (x *LaneName) String() string {
 func (*LaneName) ProtoMessage() {}
 
 func (x *LaneName) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[104]
+	mi := &file_writ_node_v1_node_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8334,7 +8441,7 @@ func (x *LaneName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneName.ProtoReflect.Descriptor instead.
 func (*LaneName) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{104}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *LaneName) GetSource() *v11.Ref {
@@ -8366,7 +8473,7 @@ type LookupLanesRequest struct {
 
 func (x *LookupLanesRequest) Reset() {
 	*x = LookupLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[105]
+	mi := &file_writ_node_v1_node_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8378,7 +8485,7 @@ func (x *LookupLanesRequest) String() string {
 func (*LookupLanesRequest) ProtoMessage() {}
 
 func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[105]
+	mi := &file_writ_node_v1_node_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8391,7 +8498,7 @@ func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesRequest.ProtoReflect.Descriptor instead.
 func (*LookupLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{105}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *LookupLanesRequest) GetClusterId() string {
@@ -8443,7 +8550,7 @@ type FingerprintQuery struct {
 
 func (x *FingerprintQuery) Reset() {
 	*x = FingerprintQuery{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[106]
+	mi := &file_writ_node_v1_node_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8455,7 +8562,7 @@ func (x *FingerprintQuery) String() string {
 func (*FingerprintQuery) ProtoMessage() {}
 
 func (x *FingerprintQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[106]
+	mi := &file_writ_node_v1_node_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8468,7 +8575,7 @@ func (x *FingerprintQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FingerprintQuery.ProtoReflect.Descriptor instead.
 func (*FingerprintQuery) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{106}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *FingerprintQuery) GetRun() string {
@@ -8507,7 +8614,7 @@ type LookupLanesResponse struct {
 
 func (x *LookupLanesResponse) Reset() {
 	*x = LookupLanesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[107]
+	mi := &file_writ_node_v1_node_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8519,7 +8626,7 @@ func (x *LookupLanesResponse) String() string {
 func (*LookupLanesResponse) ProtoMessage() {}
 
 func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[107]
+	mi := &file_writ_node_v1_node_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8532,7 +8639,7 @@ func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesResponse.ProtoReflect.Descriptor instead.
 func (*LookupLanesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{107}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *LookupLanesResponse) GetLanes() []*AuditLane {
@@ -8577,7 +8684,7 @@ type NoteCrashesRequest struct {
 
 func (x *NoteCrashesRequest) Reset() {
 	*x = NoteCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[108]
+	mi := &file_writ_node_v1_node_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8589,7 +8696,7 @@ func (x *NoteCrashesRequest) String() string {
 func (*NoteCrashesRequest) ProtoMessage() {}
 
 func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[108]
+	mi := &file_writ_node_v1_node_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8602,7 +8709,7 @@ func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesRequest.ProtoReflect.Descriptor instead.
 func (*NoteCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{108}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *NoteCrashesRequest) GetClusterId() string {
@@ -8636,7 +8743,7 @@ type NoteCrashesResponse struct {
 
 func (x *NoteCrashesResponse) Reset() {
 	*x = NoteCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[109]
+	mi := &file_writ_node_v1_node_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8648,7 +8755,7 @@ func (x *NoteCrashesResponse) String() string {
 func (*NoteCrashesResponse) ProtoMessage() {}
 
 func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[109]
+	mi := &file_writ_node_v1_node_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8661,7 +8768,7 @@ func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesResponse.ProtoReflect.Descriptor instead.
 func (*NoteCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{109}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *NoteCrashesResponse) GetVersion() uint64 {
@@ -8680,7 +8787,7 @@ type GuaranteeRequest struct {
 
 func (x *GuaranteeRequest) Reset() {
 	*x = GuaranteeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[110]
+	mi := &file_writ_node_v1_node_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8692,7 +8799,7 @@ func (x *GuaranteeRequest) String() string {
 func (*GuaranteeRequest) ProtoMessage() {}
 
 func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[110]
+	mi := &file_writ_node_v1_node_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8705,7 +8812,7 @@ func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeRequest.ProtoReflect.Descriptor instead.
 func (*GuaranteeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{110}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *GuaranteeRequest) GetClusterId() string {
@@ -8725,7 +8832,7 @@ type GuaranteeResponse struct {
 
 func (x *GuaranteeResponse) Reset() {
 	*x = GuaranteeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[111]
+	mi := &file_writ_node_v1_node_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8737,7 +8844,7 @@ func (x *GuaranteeResponse) String() string {
 func (*GuaranteeResponse) ProtoMessage() {}
 
 func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[111]
+	mi := &file_writ_node_v1_node_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8750,7 +8857,7 @@ func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeResponse.ProtoReflect.Descriptor instead.
 func (*GuaranteeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{111}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *GuaranteeResponse) GetGuarantee() *v1.Guarantee {
@@ -8769,7 +8876,7 @@ type AuditFindingsRequest struct {
 
 func (x *AuditFindingsRequest) Reset() {
 	*x = AuditFindingsRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[112]
+	mi := &file_writ_node_v1_node_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8781,7 +8888,7 @@ func (x *AuditFindingsRequest) String() string {
 func (*AuditFindingsRequest) ProtoMessage() {}
 
 func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[112]
+	mi := &file_writ_node_v1_node_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8794,7 +8901,7 @@ func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsRequest.ProtoReflect.Descriptor instead.
 func (*AuditFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{112}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *AuditFindingsRequest) GetShard() uint32 {
@@ -8823,7 +8930,7 @@ type AuditFindingsResponse struct {
 
 func (x *AuditFindingsResponse) Reset() {
 	*x = AuditFindingsResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[113]
+	mi := &file_writ_node_v1_node_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8835,7 +8942,7 @@ func (x *AuditFindingsResponse) String() string {
 func (*AuditFindingsResponse) ProtoMessage() {}
 
 func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[113]
+	mi := &file_writ_node_v1_node_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8848,7 +8955,7 @@ func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsResponse.ProtoReflect.Descriptor instead.
 func (*AuditFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{113}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *AuditFindingsResponse) GetShard() uint32 {
@@ -8915,7 +9022,7 @@ type CountEventsRequest struct {
 
 func (x *CountEventsRequest) Reset() {
 	*x = CountEventsRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[114]
+	mi := &file_writ_node_v1_node_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8927,7 +9034,7 @@ func (x *CountEventsRequest) String() string {
 func (*CountEventsRequest) ProtoMessage() {}
 
 func (x *CountEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[114]
+	mi := &file_writ_node_v1_node_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8940,7 +9047,7 @@ func (x *CountEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountEventsRequest.ProtoReflect.Descriptor instead.
 func (*CountEventsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{114}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{116}
 }
 
 // CountEventsResponse has the cluster's totals, which include the events of removed lanes. They are
@@ -8964,7 +9071,7 @@ type CountEventsResponse struct {
 
 func (x *CountEventsResponse) Reset() {
 	*x = CountEventsResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[115]
+	mi := &file_writ_node_v1_node_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8976,7 +9083,7 @@ func (x *CountEventsResponse) String() string {
 func (*CountEventsResponse) ProtoMessage() {}
 
 func (x *CountEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[115]
+	mi := &file_writ_node_v1_node_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8989,7 +9096,7 @@ func (x *CountEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountEventsResponse.ProtoReflect.Descriptor instead.
 func (*CountEventsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{115}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *CountEventsResponse) GetAcknowledged() uint64 {
@@ -9057,7 +9164,7 @@ type InspectRequest struct {
 
 func (x *InspectRequest) Reset() {
 	*x = InspectRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[116]
+	mi := &file_writ_node_v1_node_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9069,7 +9176,7 @@ func (x *InspectRequest) String() string {
 func (*InspectRequest) ProtoMessage() {}
 
 func (x *InspectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[116]
+	mi := &file_writ_node_v1_node_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9082,7 +9189,7 @@ func (x *InspectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectRequest.ProtoReflect.Descriptor instead.
 func (*InspectRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{116}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *InspectRequest) GetEntity() *v11.Ref {
@@ -9164,7 +9271,7 @@ type InspectResponse struct {
 
 func (x *InspectResponse) Reset() {
 	*x = InspectResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[117]
+	mi := &file_writ_node_v1_node_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9176,7 +9283,7 @@ func (x *InspectResponse) String() string {
 func (*InspectResponse) ProtoMessage() {}
 
 func (x *InspectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[117]
+	mi := &file_writ_node_v1_node_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9189,7 +9296,7 @@ func (x *InspectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectResponse.ProtoReflect.Descriptor instead.
 func (*InspectResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{117}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *InspectResponse) GetShard() uint32 {
@@ -9337,7 +9444,7 @@ type InspectedLane struct {
 
 func (x *InspectedLane) Reset() {
 	*x = InspectedLane{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[118]
+	mi := &file_writ_node_v1_node_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9349,7 +9456,7 @@ func (x *InspectedLane) String() string {
 func (*InspectedLane) ProtoMessage() {}
 
 func (x *InspectedLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[118]
+	mi := &file_writ_node_v1_node_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9362,7 +9469,7 @@ func (x *InspectedLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedLane.ProtoReflect.Descriptor instead.
 func (*InspectedLane) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{118}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *InspectedLane) GetDestination() *v11.Ref {
@@ -9399,7 +9506,7 @@ type PurgeLogRequest struct {
 
 func (x *PurgeLogRequest) Reset() {
 	*x = PurgeLogRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[119]
+	mi := &file_writ_node_v1_node_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9411,7 +9518,7 @@ func (x *PurgeLogRequest) String() string {
 func (*PurgeLogRequest) ProtoMessage() {}
 
 func (x *PurgeLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[119]
+	mi := &file_writ_node_v1_node_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9424,7 +9531,7 @@ func (x *PurgeLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeLogRequest.ProtoReflect.Descriptor instead.
 func (*PurgeLogRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{119}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *PurgeLogRequest) GetNode() string {
@@ -9461,7 +9568,7 @@ type LogWait struct {
 
 func (x *LogWait) Reset() {
 	*x = LogWait{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[120]
+	mi := &file_writ_node_v1_node_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9473,7 +9580,7 @@ func (x *LogWait) String() string {
 func (*LogWait) ProtoMessage() {}
 
 func (x *LogWait) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[120]
+	mi := &file_writ_node_v1_node_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9486,7 +9593,7 @@ func (x *LogWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogWait.ProtoReflect.Descriptor instead.
 func (*LogWait) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{120}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *LogWait) GetShard() uint32 {
@@ -9524,7 +9631,7 @@ type PurgeLogResponse struct {
 
 func (x *PurgeLogResponse) Reset() {
 	*x = PurgeLogResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[121]
+	mi := &file_writ_node_v1_node_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9536,7 +9643,7 @@ func (x *PurgeLogResponse) String() string {
 func (*PurgeLogResponse) ProtoMessage() {}
 
 func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[121]
+	mi := &file_writ_node_v1_node_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9549,7 +9656,7 @@ func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeLogResponse.ProtoReflect.Descriptor instead.
 func (*PurgeLogResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{121}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *PurgeLogResponse) GetUnclearedNodes() []string {
@@ -9585,7 +9692,7 @@ type KindOptions_Retention struct {
 
 func (x *KindOptions_Retention) Reset() {
 	*x = KindOptions_Retention{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[135]
+	mi := &file_writ_node_v1_node_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9597,7 +9704,7 @@ func (x *KindOptions_Retention) String() string {
 func (*KindOptions_Retention) ProtoMessage() {}
 
 func (x *KindOptions_Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[135]
+	mi := &file_writ_node_v1_node_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9610,7 +9717,7 @@ func (x *KindOptions_Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindOptions_Retention.ProtoReflect.Descriptor instead.
 func (*KindOptions_Retention) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47, 4}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49, 4}
 }
 
 func (x *KindOptions_Retention) GetMaxAge() int64 {
@@ -9718,7 +9825,14 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x0fPromiseResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\tR\vincarnation\x12\x12\n" +
-	"\x04zone\x18\x03 \x01(\tR\x04zone\"\xb5\x01\n" +
+	"\x04zone\x18\x03 \x01(\tR\x04zone\"&\n" +
+	"\vInitRequest\x12\x17\n" +
+	"\adry_run\x18\x01 \x01(\bR\x06dryRun\"]\n" +
+	"\fInitResponse\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
+	"\acreated\x18\x02 \x01(\bR\acreated\x12\x14\n" +
+	"\x05nodes\x18\x03 \x03(\tR\x05nodes\"\xb5\x01\n" +
 	"\x0fRegisterRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x12\n" +
@@ -10542,7 +10656,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"ShardSagas\x12\x1f.writ.node.v1.ShardSagasRequest\x1a\x1f.writ.node.v1.ListSagasResponse\x12U\n" +
 	"\fCountWaiting\x12!.writ.node.v1.CountWaitingRequest\x1a\".writ.node.v1.CountWaitingResponse\x12X\n" +
-	"\rSourceBacklog\x12\".writ.node.v1.SourceBacklogRequest\x1a#.writ.node.v1.SourceBacklogResponse2\xaa\x1a\n" +
+	"\rSourceBacklog\x12\".writ.node.v1.SourceBacklogRequest\x1a#.writ.node.v1.SourceBacklogResponse2\xe9\x1a\n" +
 	"\fAdminService\x12C\n" +
 	"\x06Status\x12\x1b.writ.node.v1.StatusRequest\x1a\x1c.writ.node.v1.StatusResponse\x12O\n" +
 	"\n" +
@@ -10556,7 +10670,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x05Split\x12\x1a.writ.node.v1.SplitRequest\x1a\x1b.writ.node.v1.SplitResponse\x12[\n" +
 	"\x0eCompactReplica\x12#.writ.node.v1.CompactReplicaRequest\x1a$.writ.node.v1.CompactReplicaResponse\x12I\n" +
 	"\bPurgeLog\x12\x1d.writ.node.v1.PurgeLogRequest\x1a\x1e.writ.node.v1.PurgeLogResponse\x12R\n" +
-	"\vReserveStop\x12 .writ.node.v1.ReserveStopRequest\x1a!.writ.node.v1.ReserveStopResponse\x12F\n" +
+	"\vReserveStop\x12 .writ.node.v1.ReserveStopRequest\x1a!.writ.node.v1.ReserveStopResponse\x12=\n" +
+	"\x04Init\x12\x19.writ.node.v1.InitRequest\x1a\x1a.writ.node.v1.InitResponse\x12F\n" +
 	"\aUpgrade\x12\x1c.writ.node.v1.UpgradeRequest\x1a\x1d.writ.node.v1.UpgradeResponse\x12C\n" +
 	"\x06Resume\x12\x1b.writ.node.v1.ResumeRequest\x1a\x1c.writ.node.v1.ResumeResponse\x12R\n" +
 	"\vSetContract\x12 .writ.node.v1.SetContractRequest\x1a!.writ.node.v1.SetContractResponse\x12X\n" +
@@ -10607,7 +10722,7 @@ func file_writ_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 151)
+var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 153)
 var file_writ_node_v1_node_proto_goTypes = []any{
 	(Refusal_Kind)(0),                 // 0: writ.node.v1.Refusal.Kind
 	(Split_Phase)(0),                  // 1: writ.node.v1.Split.Phase
@@ -10626,472 +10741,476 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	(*Refusal)(nil),                   // 14: writ.node.v1.Refusal
 	(*PromiseRequest)(nil),            // 15: writ.node.v1.PromiseRequest
 	(*PromiseResponse)(nil),           // 16: writ.node.v1.PromiseResponse
-	(*RegisterRequest)(nil),           // 17: writ.node.v1.RegisterRequest
-	(*RegisterResponse)(nil),          // 18: writ.node.v1.RegisterResponse
-	(*ReplicaStatusRequest)(nil),      // 19: writ.node.v1.ReplicaStatusRequest
-	(*ReplicaStatusResponse)(nil),     // 20: writ.node.v1.ReplicaStatusResponse
-	(*ReportRequest)(nil),             // 21: writ.node.v1.ReportRequest
-	(*ReportResponse)(nil),            // 22: writ.node.v1.ReportResponse
-	(*RedeliverRequest)(nil),          // 23: writ.node.v1.RedeliverRequest
-	(*RedeliverResponse)(nil),         // 24: writ.node.v1.RedeliverResponse
-	(*RaiseFormatRequest)(nil),        // 25: writ.node.v1.RaiseFormatRequest
-	(*RaiseFormatResponse)(nil),       // 26: writ.node.v1.RaiseFormatResponse
-	(*ShardSagasRequest)(nil),         // 27: writ.node.v1.ShardSagasRequest
-	(*CountWaitingRequest)(nil),       // 28: writ.node.v1.CountWaitingRequest
-	(*CountWaitingResponse)(nil),      // 29: writ.node.v1.CountWaitingResponse
-	(*WaitingCount)(nil),              // 30: writ.node.v1.WaitingCount
-	(*SourceBacklogRequest)(nil),      // 31: writ.node.v1.SourceBacklogRequest
-	(*SourceBacklogResponse)(nil),     // 32: writ.node.v1.SourceBacklogResponse
-	(*MetaState)(nil),                 // 33: writ.node.v1.MetaState
-	(*Split)(nil),                     // 34: writ.node.v1.Split
-	(*CrashCount)(nil),                // 35: writ.node.v1.CrashCount
-	(*BackupTimes)(nil),               // 36: writ.node.v1.BackupTimes
-	(*PausedDestination)(nil),         // 37: writ.node.v1.PausedDestination
-	(*NodeEntry)(nil),                 // 38: writ.node.v1.NodeEntry
-	(*ShardPlacement)(nil),            // 39: writ.node.v1.ShardPlacement
-	(*ReplicaPlacement)(nil),          // 40: writ.node.v1.ReplicaPlacement
-	(*Contract)(nil),                  // 41: writ.node.v1.Contract
-	(*MetaCommand)(nil),               // 42: writ.node.v1.MetaCommand
-	(*Patch)(nil),                     // 43: writ.node.v1.Patch
-	(*FieldPatch)(nil),                // 44: writ.node.v1.FieldPatch
-	(*ListRun)(nil),                   // 45: writ.node.v1.ListRun
-	(*StatusRequest)(nil),             // 46: writ.node.v1.StatusRequest
-	(*StopCheck)(nil),                 // 47: writ.node.v1.StopCheck
-	(*StopReservation)(nil),           // 48: writ.node.v1.StopReservation
-	(*ReserveStopRequest)(nil),        // 49: writ.node.v1.ReserveStopRequest
-	(*ReserveStopResponse)(nil),       // 50: writ.node.v1.ReserveStopResponse
-	(*KindSchema)(nil),                // 51: writ.node.v1.KindSchema
-	(*KindOptions)(nil),               // 52: writ.node.v1.KindOptions
-	(*SchemaHistory)(nil),             // 53: writ.node.v1.SchemaHistory
-	(*ProgramHistory)(nil),            // 54: writ.node.v1.ProgramHistory
-	(*KindHistory)(nil),               // 55: writ.node.v1.KindHistory
-	(*GetSchemaHistoryRequest)(nil),   // 56: writ.node.v1.GetSchemaHistoryRequest
-	(*GetSchemaHistoryResponse)(nil),  // 57: writ.node.v1.GetSchemaHistoryResponse
-	(*KindRecord)(nil),                // 58: writ.node.v1.KindRecord
-	(*RecordKindsRequest)(nil),        // 59: writ.node.v1.RecordKindsRequest
-	(*RecordKindsResponse)(nil),       // 60: writ.node.v1.RecordKindsResponse
-	(*AcceptKindsRequest)(nil),        // 61: writ.node.v1.AcceptKindsRequest
-	(*AcceptKindsResponse)(nil),       // 62: writ.node.v1.AcceptKindsResponse
-	(*StatusResponse)(nil),            // 63: writ.node.v1.StatusResponse
-	(*ShardStatus)(nil),               // 64: writ.node.v1.ShardStatus
-	(*MemberStatus)(nil),              // 65: writ.node.v1.MemberStatus
-	(*AuditShardRequest)(nil),         // 66: writ.node.v1.AuditShardRequest
-	(*AuditShardResponse)(nil),        // 67: writ.node.v1.AuditShardResponse
-	(*LaneComparison)(nil),            // 68: writ.node.v1.LaneComparison
-	(*ReplicaHash)(nil),               // 69: writ.node.v1.ReplicaHash
-	(*AuditLanesRequest)(nil),         // 70: writ.node.v1.AuditLanesRequest
-	(*AuditLane)(nil),                 // 71: writ.node.v1.AuditLane
-	(*DiskProbeRequest)(nil),          // 72: writ.node.v1.DiskProbeRequest
-	(*CompactReplicaRequest)(nil),     // 73: writ.node.v1.CompactReplicaRequest
-	(*CompactReplicaResponse)(nil),    // 74: writ.node.v1.CompactReplicaResponse
-	(*DiskProbeResponse)(nil),         // 75: writ.node.v1.DiskProbeResponse
-	(*ListLanesRequest)(nil),          // 76: writ.node.v1.ListLanesRequest
-	(*LaneFilter)(nil),                // 77: writ.node.v1.LaneFilter
-	(*LaneInfo)(nil),                  // 78: writ.node.v1.LaneInfo
-	(*ShowLaneRequest)(nil),           // 79: writ.node.v1.ShowLaneRequest
-	(*ShowLaneResponse)(nil),          // 80: writ.node.v1.ShowLaneResponse
-	(*ChangeLaneRequest)(nil),         // 81: writ.node.v1.ChangeLaneRequest
-	(*ChangeLaneResponse)(nil),        // 82: writ.node.v1.ChangeLaneResponse
-	(*ListOutboxRequest)(nil),         // 83: writ.node.v1.ListOutboxRequest
-	(*OutboxRow)(nil),                 // 84: writ.node.v1.OutboxRow
-	(*ListTimersRequest)(nil),         // 85: writ.node.v1.ListTimersRequest
-	(*ChangeTimerRequest)(nil),        // 86: writ.node.v1.ChangeTimerRequest
-	(*ChangeTimerResponse)(nil),       // 87: writ.node.v1.ChangeTimerResponse
-	(*DeleteEntitiesRequest)(nil),     // 88: writ.node.v1.DeleteEntitiesRequest
-	(*DeleteEntitiesResponse)(nil),    // 89: writ.node.v1.DeleteEntitiesResponse
-	(*TimerInfo)(nil),                 // 90: writ.node.v1.TimerInfo
-	(*ListBusiestRequest)(nil),        // 91: writ.node.v1.ListBusiestRequest
-	(*ListBusiestResponse)(nil),       // 92: writ.node.v1.ListBusiestResponse
-	(*BusyEntity)(nil),                // 93: writ.node.v1.BusyEntity
-	(*ListCrashesRequest)(nil),        // 94: writ.node.v1.ListCrashesRequest
-	(*Crash)(nil),                     // 95: writ.node.v1.Crash
-	(*ListCrashesResponse)(nil),       // 96: writ.node.v1.ListCrashesResponse
-	(*ForgetCrashesRequest)(nil),      // 97: writ.node.v1.ForgetCrashesRequest
-	(*ForgetCrashesResponse)(nil),     // 98: writ.node.v1.ForgetCrashesResponse
-	(*SetNodeStateRequest)(nil),       // 99: writ.node.v1.SetNodeStateRequest
-	(*SetNodeStateResponse)(nil),      // 100: writ.node.v1.SetNodeStateResponse
-	(*MoveShardRequest)(nil),          // 101: writ.node.v1.MoveShardRequest
-	(*MoveShardResponse)(nil),         // 102: writ.node.v1.MoveShardResponse
-	(*UpgradeRequest)(nil),            // 103: writ.node.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),           // 104: writ.node.v1.UpgradeResponse
-	(*SetContractRequest)(nil),        // 105: writ.node.v1.SetContractRequest
-	(*SetContractResponse)(nil),       // 106: writ.node.v1.SetContractResponse
-	(*PauseDestinationRequest)(nil),   // 107: writ.node.v1.PauseDestinationRequest
-	(*PauseDestinationResponse)(nil),  // 108: writ.node.v1.PauseDestinationResponse
-	(*LaneName)(nil),                  // 109: writ.node.v1.LaneName
-	(*LookupLanesRequest)(nil),        // 110: writ.node.v1.LookupLanesRequest
-	(*FingerprintQuery)(nil),          // 111: writ.node.v1.FingerprintQuery
-	(*LookupLanesResponse)(nil),       // 112: writ.node.v1.LookupLanesResponse
-	(*NoteCrashesRequest)(nil),        // 113: writ.node.v1.NoteCrashesRequest
-	(*NoteCrashesResponse)(nil),       // 114: writ.node.v1.NoteCrashesResponse
-	(*GuaranteeRequest)(nil),          // 115: writ.node.v1.GuaranteeRequest
-	(*GuaranteeResponse)(nil),         // 116: writ.node.v1.GuaranteeResponse
-	(*AuditFindingsRequest)(nil),      // 117: writ.node.v1.AuditFindingsRequest
-	(*AuditFindingsResponse)(nil),     // 118: writ.node.v1.AuditFindingsResponse
-	(*CountEventsRequest)(nil),        // 119: writ.node.v1.CountEventsRequest
-	(*CountEventsResponse)(nil),       // 120: writ.node.v1.CountEventsResponse
-	(*InspectRequest)(nil),            // 121: writ.node.v1.InspectRequest
-	(*InspectResponse)(nil),           // 122: writ.node.v1.InspectResponse
-	(*InspectedLane)(nil),             // 123: writ.node.v1.InspectedLane
-	(*PurgeLogRequest)(nil),           // 124: writ.node.v1.PurgeLogRequest
-	(*LogWait)(nil),                   // 125: writ.node.v1.LogWait
-	(*PurgeLogResponse)(nil),          // 126: writ.node.v1.PurgeLogResponse
-	nil,                               // 127: writ.node.v1.MetaState.NodesEntry
-	nil,                               // 128: writ.node.v1.MetaState.SinksEntry
-	nil,                               // 129: writ.node.v1.MetaState.SourcesEntry
-	nil,                               // 130: writ.node.v1.MetaState.AppsEntry
-	nil,                               // 131: writ.node.v1.MetaState.KindRecordsEntry
-	nil,                               // 132: writ.node.v1.Contract.WindowByKindEntry
-	nil,                               // 133: writ.node.v1.KindSchema.CommandsEntry
-	nil,                               // 134: writ.node.v1.KindSchema.QueriesEntry
-	nil,                               // 135: writ.node.v1.KindSchema.JournalsEntry
-	nil,                               // 136: writ.node.v1.KindOptions.RetentionsEntry
-	nil,                               // 137: writ.node.v1.KindOptions.KeyNamesEntry
-	nil,                               // 138: writ.node.v1.KindOptions.TablesEntry
-	nil,                               // 139: writ.node.v1.KindOptions.SagasEntry
-	(*KindOptions_Retention)(nil),     // 140: writ.node.v1.KindOptions.Retention
-	nil,                               // 141: writ.node.v1.SchemaHistory.ProgramsEntry
-	nil,                               // 142: writ.node.v1.SchemaHistory.NodesEntry
-	nil,                               // 143: writ.node.v1.ProgramHistory.KindsEntry
-	nil,                               // 144: writ.node.v1.ProgramHistory.RemovedEntry
-	nil,                               // 145: writ.node.v1.KindHistory.FormerCommandsEntry
-	nil,                               // 146: writ.node.v1.KindHistory.FormerTablesEntry
-	nil,                               // 147: writ.node.v1.KindHistory.FormerJournalsEntry
-	nil,                               // 148: writ.node.v1.KindRecord.RemovedEntry
-	nil,                               // 149: writ.node.v1.RecordKindsRequest.RecordsEntry
-	nil,                               // 150: writ.node.v1.RecordKindsRequest.ReplacesEntry
-	nil,                               // 151: writ.node.v1.StatusResponse.SchemasEntry
-	nil,                               // 152: writ.node.v1.ShardStatus.FollowerLagEntry
-	nil,                               // 153: writ.node.v1.LaneComparison.MarkedEntry
-	nil,                               // 154: writ.node.v1.LaneComparison.SkippedEntry
-	nil,                               // 155: writ.node.v1.SetContractRequest.WindowByKindEntry
-	(*v1.SubmitRequest)(nil),          // 156: writ.v1.SubmitRequest
-	(*v1.ReadRequest)(nil),            // 157: writ.v1.ReadRequest
-	(*v1.OutcomeRequest)(nil),         // 158: writ.v1.OutcomeRequest
-	(*v1.SubmitResponse)(nil),         // 159: writ.v1.SubmitResponse
-	(*v1.ReadResponse)(nil),           // 160: writ.v1.ReadResponse
-	(*v1.OutcomeResponse)(nil),        // 161: writ.v1.OutcomeResponse
-	(*v11.Row)(nil),                   // 162: writ.record.v1.Row
-	(*v11.Purge)(nil),                 // 163: writ.record.v1.Purge
-	(*v12.Answer)(nil),                // 164: writ.sink.v1.Answer
-	(*status.Status)(nil),             // 165: google.rpc.Status
-	(*Link)(nil),                      // 166: writ.node.v1.Link
-	(*NodeApps)(nil),                  // 167: writ.node.v1.NodeApps
-	(*ListSagasRequest)(nil),          // 168: writ.node.v1.ListSagasRequest
-	(*Restore)(nil),                   // 169: writ.node.v1.Restore
-	(*AuditLog)(nil),                  // 170: writ.node.v1.AuditLog
-	(*AutoSplit)(nil),                 // 171: writ.node.v1.AutoSplit
-	(*v13.Request)(nil),               // 172: writ.app.v1.Request
-	(*v1.Precondition)(nil),           // 173: writ.v1.Precondition
-	(*v1.Problem)(nil),                // 174: writ.v1.Problem
-	(*SplitStatus)(nil),               // 175: writ.node.v1.SplitStatus
-	(*SplitProgress)(nil),             // 176: writ.node.v1.SplitProgress
-	(*v11.Ref)(nil),                   // 177: writ.record.v1.Ref
-	(*v11.Lane)(nil),                  // 178: writ.record.v1.Lane
-	(v11.Lane_Status)(0),              // 179: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                 // 180: writ.record.v1.Timer
-	(*v11.Counters)(nil),              // 181: writ.record.v1.Counters
-	(*v1.Guarantee)(nil),              // 182: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),          // 183: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),             // 184: writ.record.v1.KeyRecord
-	(*v12.Ledger)(nil),                // 185: writ.sink.v1.Ledger
-	(*Definition)(nil),                // 186: writ.node.v1.Definition
-	(*App)(nil),                       // 187: writ.node.v1.App
-	(*v13.Saga)(nil),                  // 188: writ.app.v1.Saga
-	(*SearchRequest)(nil),             // 189: writ.node.v1.SearchRequest
-	(*SplitRequest)(nil),              // 190: writ.node.v1.SplitRequest
-	(*ResumeRequest)(nil),             // 191: writ.node.v1.ResumeRequest
-	(*ChangeSagaRequest)(nil),         // 192: writ.node.v1.ChangeSagaRequest
-	(*RepairEntityRequest)(nil),       // 193: writ.node.v1.RepairEntityRequest
-	(*DeployRequest)(nil),             // 194: writ.node.v1.DeployRequest
-	(*CheckAppRequest)(nil),           // 195: writ.node.v1.CheckAppRequest
-	(*ListAppsRequest)(nil),           // 196: writ.node.v1.ListAppsRequest
-	(*ListDefinitionsRequest)(nil),    // 197: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 198: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 199: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 200: writ.node.v1.CountCallsRequest
-	(*EraseCallReasonsRequest)(nil),   // 201: writ.node.v1.EraseCallReasonsRequest
-	(*SearchResponse)(nil),            // 202: writ.node.v1.SearchResponse
-	(*ListSagasResponse)(nil),         // 203: writ.node.v1.ListSagasResponse
-	(*SplitResponse)(nil),             // 204: writ.node.v1.SplitResponse
-	(*ResumeResponse)(nil),            // 205: writ.node.v1.ResumeResponse
-	(*ChangeSagaResponse)(nil),        // 206: writ.node.v1.ChangeSagaResponse
-	(*RepairEntityResponse)(nil),      // 207: writ.node.v1.RepairEntityResponse
-	(*DeployResponse)(nil),            // 208: writ.node.v1.DeployResponse
-	(*CheckAppResponse)(nil),          // 209: writ.node.v1.CheckAppResponse
-	(*ListAppsResponse)(nil),          // 210: writ.node.v1.ListAppsResponse
-	(*ListDefinitionsResponse)(nil),   // 211: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 212: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 213: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 214: writ.node.v1.CountCallsResponse
-	(*EraseCallReasonsResponse)(nil),  // 215: writ.node.v1.EraseCallReasonsResponse
+	(*InitRequest)(nil),               // 17: writ.node.v1.InitRequest
+	(*InitResponse)(nil),              // 18: writ.node.v1.InitResponse
+	(*RegisterRequest)(nil),           // 19: writ.node.v1.RegisterRequest
+	(*RegisterResponse)(nil),          // 20: writ.node.v1.RegisterResponse
+	(*ReplicaStatusRequest)(nil),      // 21: writ.node.v1.ReplicaStatusRequest
+	(*ReplicaStatusResponse)(nil),     // 22: writ.node.v1.ReplicaStatusResponse
+	(*ReportRequest)(nil),             // 23: writ.node.v1.ReportRequest
+	(*ReportResponse)(nil),            // 24: writ.node.v1.ReportResponse
+	(*RedeliverRequest)(nil),          // 25: writ.node.v1.RedeliverRequest
+	(*RedeliverResponse)(nil),         // 26: writ.node.v1.RedeliverResponse
+	(*RaiseFormatRequest)(nil),        // 27: writ.node.v1.RaiseFormatRequest
+	(*RaiseFormatResponse)(nil),       // 28: writ.node.v1.RaiseFormatResponse
+	(*ShardSagasRequest)(nil),         // 29: writ.node.v1.ShardSagasRequest
+	(*CountWaitingRequest)(nil),       // 30: writ.node.v1.CountWaitingRequest
+	(*CountWaitingResponse)(nil),      // 31: writ.node.v1.CountWaitingResponse
+	(*WaitingCount)(nil),              // 32: writ.node.v1.WaitingCount
+	(*SourceBacklogRequest)(nil),      // 33: writ.node.v1.SourceBacklogRequest
+	(*SourceBacklogResponse)(nil),     // 34: writ.node.v1.SourceBacklogResponse
+	(*MetaState)(nil),                 // 35: writ.node.v1.MetaState
+	(*Split)(nil),                     // 36: writ.node.v1.Split
+	(*CrashCount)(nil),                // 37: writ.node.v1.CrashCount
+	(*BackupTimes)(nil),               // 38: writ.node.v1.BackupTimes
+	(*PausedDestination)(nil),         // 39: writ.node.v1.PausedDestination
+	(*NodeEntry)(nil),                 // 40: writ.node.v1.NodeEntry
+	(*ShardPlacement)(nil),            // 41: writ.node.v1.ShardPlacement
+	(*ReplicaPlacement)(nil),          // 42: writ.node.v1.ReplicaPlacement
+	(*Contract)(nil),                  // 43: writ.node.v1.Contract
+	(*MetaCommand)(nil),               // 44: writ.node.v1.MetaCommand
+	(*Patch)(nil),                     // 45: writ.node.v1.Patch
+	(*FieldPatch)(nil),                // 46: writ.node.v1.FieldPatch
+	(*ListRun)(nil),                   // 47: writ.node.v1.ListRun
+	(*StatusRequest)(nil),             // 48: writ.node.v1.StatusRequest
+	(*StopCheck)(nil),                 // 49: writ.node.v1.StopCheck
+	(*StopReservation)(nil),           // 50: writ.node.v1.StopReservation
+	(*ReserveStopRequest)(nil),        // 51: writ.node.v1.ReserveStopRequest
+	(*ReserveStopResponse)(nil),       // 52: writ.node.v1.ReserveStopResponse
+	(*KindSchema)(nil),                // 53: writ.node.v1.KindSchema
+	(*KindOptions)(nil),               // 54: writ.node.v1.KindOptions
+	(*SchemaHistory)(nil),             // 55: writ.node.v1.SchemaHistory
+	(*ProgramHistory)(nil),            // 56: writ.node.v1.ProgramHistory
+	(*KindHistory)(nil),               // 57: writ.node.v1.KindHistory
+	(*GetSchemaHistoryRequest)(nil),   // 58: writ.node.v1.GetSchemaHistoryRequest
+	(*GetSchemaHistoryResponse)(nil),  // 59: writ.node.v1.GetSchemaHistoryResponse
+	(*KindRecord)(nil),                // 60: writ.node.v1.KindRecord
+	(*RecordKindsRequest)(nil),        // 61: writ.node.v1.RecordKindsRequest
+	(*RecordKindsResponse)(nil),       // 62: writ.node.v1.RecordKindsResponse
+	(*AcceptKindsRequest)(nil),        // 63: writ.node.v1.AcceptKindsRequest
+	(*AcceptKindsResponse)(nil),       // 64: writ.node.v1.AcceptKindsResponse
+	(*StatusResponse)(nil),            // 65: writ.node.v1.StatusResponse
+	(*ShardStatus)(nil),               // 66: writ.node.v1.ShardStatus
+	(*MemberStatus)(nil),              // 67: writ.node.v1.MemberStatus
+	(*AuditShardRequest)(nil),         // 68: writ.node.v1.AuditShardRequest
+	(*AuditShardResponse)(nil),        // 69: writ.node.v1.AuditShardResponse
+	(*LaneComparison)(nil),            // 70: writ.node.v1.LaneComparison
+	(*ReplicaHash)(nil),               // 71: writ.node.v1.ReplicaHash
+	(*AuditLanesRequest)(nil),         // 72: writ.node.v1.AuditLanesRequest
+	(*AuditLane)(nil),                 // 73: writ.node.v1.AuditLane
+	(*DiskProbeRequest)(nil),          // 74: writ.node.v1.DiskProbeRequest
+	(*CompactReplicaRequest)(nil),     // 75: writ.node.v1.CompactReplicaRequest
+	(*CompactReplicaResponse)(nil),    // 76: writ.node.v1.CompactReplicaResponse
+	(*DiskProbeResponse)(nil),         // 77: writ.node.v1.DiskProbeResponse
+	(*ListLanesRequest)(nil),          // 78: writ.node.v1.ListLanesRequest
+	(*LaneFilter)(nil),                // 79: writ.node.v1.LaneFilter
+	(*LaneInfo)(nil),                  // 80: writ.node.v1.LaneInfo
+	(*ShowLaneRequest)(nil),           // 81: writ.node.v1.ShowLaneRequest
+	(*ShowLaneResponse)(nil),          // 82: writ.node.v1.ShowLaneResponse
+	(*ChangeLaneRequest)(nil),         // 83: writ.node.v1.ChangeLaneRequest
+	(*ChangeLaneResponse)(nil),        // 84: writ.node.v1.ChangeLaneResponse
+	(*ListOutboxRequest)(nil),         // 85: writ.node.v1.ListOutboxRequest
+	(*OutboxRow)(nil),                 // 86: writ.node.v1.OutboxRow
+	(*ListTimersRequest)(nil),         // 87: writ.node.v1.ListTimersRequest
+	(*ChangeTimerRequest)(nil),        // 88: writ.node.v1.ChangeTimerRequest
+	(*ChangeTimerResponse)(nil),       // 89: writ.node.v1.ChangeTimerResponse
+	(*DeleteEntitiesRequest)(nil),     // 90: writ.node.v1.DeleteEntitiesRequest
+	(*DeleteEntitiesResponse)(nil),    // 91: writ.node.v1.DeleteEntitiesResponse
+	(*TimerInfo)(nil),                 // 92: writ.node.v1.TimerInfo
+	(*ListBusiestRequest)(nil),        // 93: writ.node.v1.ListBusiestRequest
+	(*ListBusiestResponse)(nil),       // 94: writ.node.v1.ListBusiestResponse
+	(*BusyEntity)(nil),                // 95: writ.node.v1.BusyEntity
+	(*ListCrashesRequest)(nil),        // 96: writ.node.v1.ListCrashesRequest
+	(*Crash)(nil),                     // 97: writ.node.v1.Crash
+	(*ListCrashesResponse)(nil),       // 98: writ.node.v1.ListCrashesResponse
+	(*ForgetCrashesRequest)(nil),      // 99: writ.node.v1.ForgetCrashesRequest
+	(*ForgetCrashesResponse)(nil),     // 100: writ.node.v1.ForgetCrashesResponse
+	(*SetNodeStateRequest)(nil),       // 101: writ.node.v1.SetNodeStateRequest
+	(*SetNodeStateResponse)(nil),      // 102: writ.node.v1.SetNodeStateResponse
+	(*MoveShardRequest)(nil),          // 103: writ.node.v1.MoveShardRequest
+	(*MoveShardResponse)(nil),         // 104: writ.node.v1.MoveShardResponse
+	(*UpgradeRequest)(nil),            // 105: writ.node.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),           // 106: writ.node.v1.UpgradeResponse
+	(*SetContractRequest)(nil),        // 107: writ.node.v1.SetContractRequest
+	(*SetContractResponse)(nil),       // 108: writ.node.v1.SetContractResponse
+	(*PauseDestinationRequest)(nil),   // 109: writ.node.v1.PauseDestinationRequest
+	(*PauseDestinationResponse)(nil),  // 110: writ.node.v1.PauseDestinationResponse
+	(*LaneName)(nil),                  // 111: writ.node.v1.LaneName
+	(*LookupLanesRequest)(nil),        // 112: writ.node.v1.LookupLanesRequest
+	(*FingerprintQuery)(nil),          // 113: writ.node.v1.FingerprintQuery
+	(*LookupLanesResponse)(nil),       // 114: writ.node.v1.LookupLanesResponse
+	(*NoteCrashesRequest)(nil),        // 115: writ.node.v1.NoteCrashesRequest
+	(*NoteCrashesResponse)(nil),       // 116: writ.node.v1.NoteCrashesResponse
+	(*GuaranteeRequest)(nil),          // 117: writ.node.v1.GuaranteeRequest
+	(*GuaranteeResponse)(nil),         // 118: writ.node.v1.GuaranteeResponse
+	(*AuditFindingsRequest)(nil),      // 119: writ.node.v1.AuditFindingsRequest
+	(*AuditFindingsResponse)(nil),     // 120: writ.node.v1.AuditFindingsResponse
+	(*CountEventsRequest)(nil),        // 121: writ.node.v1.CountEventsRequest
+	(*CountEventsResponse)(nil),       // 122: writ.node.v1.CountEventsResponse
+	(*InspectRequest)(nil),            // 123: writ.node.v1.InspectRequest
+	(*InspectResponse)(nil),           // 124: writ.node.v1.InspectResponse
+	(*InspectedLane)(nil),             // 125: writ.node.v1.InspectedLane
+	(*PurgeLogRequest)(nil),           // 126: writ.node.v1.PurgeLogRequest
+	(*LogWait)(nil),                   // 127: writ.node.v1.LogWait
+	(*PurgeLogResponse)(nil),          // 128: writ.node.v1.PurgeLogResponse
+	nil,                               // 129: writ.node.v1.MetaState.NodesEntry
+	nil,                               // 130: writ.node.v1.MetaState.SinksEntry
+	nil,                               // 131: writ.node.v1.MetaState.SourcesEntry
+	nil,                               // 132: writ.node.v1.MetaState.AppsEntry
+	nil,                               // 133: writ.node.v1.MetaState.KindRecordsEntry
+	nil,                               // 134: writ.node.v1.Contract.WindowByKindEntry
+	nil,                               // 135: writ.node.v1.KindSchema.CommandsEntry
+	nil,                               // 136: writ.node.v1.KindSchema.QueriesEntry
+	nil,                               // 137: writ.node.v1.KindSchema.JournalsEntry
+	nil,                               // 138: writ.node.v1.KindOptions.RetentionsEntry
+	nil,                               // 139: writ.node.v1.KindOptions.KeyNamesEntry
+	nil,                               // 140: writ.node.v1.KindOptions.TablesEntry
+	nil,                               // 141: writ.node.v1.KindOptions.SagasEntry
+	(*KindOptions_Retention)(nil),     // 142: writ.node.v1.KindOptions.Retention
+	nil,                               // 143: writ.node.v1.SchemaHistory.ProgramsEntry
+	nil,                               // 144: writ.node.v1.SchemaHistory.NodesEntry
+	nil,                               // 145: writ.node.v1.ProgramHistory.KindsEntry
+	nil,                               // 146: writ.node.v1.ProgramHistory.RemovedEntry
+	nil,                               // 147: writ.node.v1.KindHistory.FormerCommandsEntry
+	nil,                               // 148: writ.node.v1.KindHistory.FormerTablesEntry
+	nil,                               // 149: writ.node.v1.KindHistory.FormerJournalsEntry
+	nil,                               // 150: writ.node.v1.KindRecord.RemovedEntry
+	nil,                               // 151: writ.node.v1.RecordKindsRequest.RecordsEntry
+	nil,                               // 152: writ.node.v1.RecordKindsRequest.ReplacesEntry
+	nil,                               // 153: writ.node.v1.StatusResponse.SchemasEntry
+	nil,                               // 154: writ.node.v1.ShardStatus.FollowerLagEntry
+	nil,                               // 155: writ.node.v1.LaneComparison.MarkedEntry
+	nil,                               // 156: writ.node.v1.LaneComparison.SkippedEntry
+	nil,                               // 157: writ.node.v1.SetContractRequest.WindowByKindEntry
+	(*v1.SubmitRequest)(nil),          // 158: writ.v1.SubmitRequest
+	(*v1.ReadRequest)(nil),            // 159: writ.v1.ReadRequest
+	(*v1.OutcomeRequest)(nil),         // 160: writ.v1.OutcomeRequest
+	(*v1.SubmitResponse)(nil),         // 161: writ.v1.SubmitResponse
+	(*v1.ReadResponse)(nil),           // 162: writ.v1.ReadResponse
+	(*v1.OutcomeResponse)(nil),        // 163: writ.v1.OutcomeResponse
+	(*v11.Row)(nil),                   // 164: writ.record.v1.Row
+	(*v11.Purge)(nil),                 // 165: writ.record.v1.Purge
+	(*v12.Answer)(nil),                // 166: writ.sink.v1.Answer
+	(*status.Status)(nil),             // 167: google.rpc.Status
+	(*Link)(nil),                      // 168: writ.node.v1.Link
+	(*NodeApps)(nil),                  // 169: writ.node.v1.NodeApps
+	(*ListSagasRequest)(nil),          // 170: writ.node.v1.ListSagasRequest
+	(*Restore)(nil),                   // 171: writ.node.v1.Restore
+	(*AuditLog)(nil),                  // 172: writ.node.v1.AuditLog
+	(*AutoSplit)(nil),                 // 173: writ.node.v1.AutoSplit
+	(*v13.Request)(nil),               // 174: writ.app.v1.Request
+	(*v1.Precondition)(nil),           // 175: writ.v1.Precondition
+	(*v1.Problem)(nil),                // 176: writ.v1.Problem
+	(*SplitStatus)(nil),               // 177: writ.node.v1.SplitStatus
+	(*SplitProgress)(nil),             // 178: writ.node.v1.SplitProgress
+	(*v11.Ref)(nil),                   // 179: writ.record.v1.Ref
+	(*v11.Lane)(nil),                  // 180: writ.record.v1.Lane
+	(v11.Lane_Status)(0),              // 181: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                 // 182: writ.record.v1.Timer
+	(*v11.Counters)(nil),              // 183: writ.record.v1.Counters
+	(*v1.Guarantee)(nil),              // 184: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),          // 185: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),             // 186: writ.record.v1.KeyRecord
+	(*v12.Ledger)(nil),                // 187: writ.sink.v1.Ledger
+	(*Definition)(nil),                // 188: writ.node.v1.Definition
+	(*App)(nil),                       // 189: writ.node.v1.App
+	(*v13.Saga)(nil),                  // 190: writ.app.v1.Saga
+	(*SearchRequest)(nil),             // 191: writ.node.v1.SearchRequest
+	(*SplitRequest)(nil),              // 192: writ.node.v1.SplitRequest
+	(*ResumeRequest)(nil),             // 193: writ.node.v1.ResumeRequest
+	(*ChangeSagaRequest)(nil),         // 194: writ.node.v1.ChangeSagaRequest
+	(*RepairEntityRequest)(nil),       // 195: writ.node.v1.RepairEntityRequest
+	(*DeployRequest)(nil),             // 196: writ.node.v1.DeployRequest
+	(*CheckAppRequest)(nil),           // 197: writ.node.v1.CheckAppRequest
+	(*ListAppsRequest)(nil),           // 198: writ.node.v1.ListAppsRequest
+	(*ListDefinitionsRequest)(nil),    // 199: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 200: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 201: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 202: writ.node.v1.CountCallsRequest
+	(*EraseCallReasonsRequest)(nil),   // 203: writ.node.v1.EraseCallReasonsRequest
+	(*SearchResponse)(nil),            // 204: writ.node.v1.SearchResponse
+	(*ListSagasResponse)(nil),         // 205: writ.node.v1.ListSagasResponse
+	(*SplitResponse)(nil),             // 206: writ.node.v1.SplitResponse
+	(*ResumeResponse)(nil),            // 207: writ.node.v1.ResumeResponse
+	(*ChangeSagaResponse)(nil),        // 208: writ.node.v1.ChangeSagaResponse
+	(*RepairEntityResponse)(nil),      // 209: writ.node.v1.RepairEntityResponse
+	(*DeployResponse)(nil),            // 210: writ.node.v1.DeployResponse
+	(*CheckAppResponse)(nil),          // 211: writ.node.v1.CheckAppResponse
+	(*ListAppsResponse)(nil),          // 212: writ.node.v1.ListAppsResponse
+	(*ListDefinitionsResponse)(nil),   // 213: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 214: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 215: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 216: writ.node.v1.CountCallsResponse
+	(*EraseCallReasonsResponse)(nil),  // 217: writ.node.v1.EraseCallReasonsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
 	7,   // 0: writ.node.v1.ForwardRequest.job:type_name -> writ.node.v1.JobCall
-	156, // 1: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
-	157, // 2: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
-	158, // 3: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
-	158, // 4: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
-	159, // 5: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
-	160, // 6: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
-	161, // 7: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
+	158, // 1: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
+	159, // 2: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
+	160, // 3: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
+	160, // 4: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
+	161, // 5: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
+	162, // 6: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
+	163, // 7: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
 	8,   // 8: writ.node.v1.ForwardResponse.job:type_name -> writ.node.v1.JobAnswer
-	162, // 9: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
-	163, // 10: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
+	164, // 9: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
+	165, // 10: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
 	14,  // 11: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
-	163, // 12: writ.node.v1.DeliverResponse.purge:type_name -> writ.record.v1.Purge
-	164, // 13: writ.node.v1.DeliverResponse.answer:type_name -> writ.sink.v1.Answer
+	165, // 12: writ.node.v1.DeliverResponse.purge:type_name -> writ.record.v1.Purge
+	166, // 13: writ.node.v1.DeliverResponse.answer:type_name -> writ.sink.v1.Answer
 	9,   // 14: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
 	11,  // 15: writ.node.v1.DeliverBatchRequest.bundle:type_name -> writ.node.v1.DeliverBatchRequest
 	13,  // 16: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
 	10,  // 17: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
-	165, // 18: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
+	167, // 18: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
 	0,   // 19: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
-	64,  // 20: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
-	166, // 21: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
-	167, // 22: writ.node.v1.ReportResponse.apps:type_name -> writ.node.v1.NodeApps
-	109, // 23: writ.node.v1.RedeliverRequest.lane:type_name -> writ.node.v1.LaneName
-	168, // 24: writ.node.v1.ShardSagasRequest.request:type_name -> writ.node.v1.ListSagasRequest
-	30,  // 25: writ.node.v1.CountWaitingResponse.counts:type_name -> writ.node.v1.WaitingCount
-	127, // 26: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
-	39,  // 27: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
-	41,  // 28: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
-	37,  // 29: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
-	36,  // 30: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
-	169, // 31: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
-	128, // 32: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
-	129, // 33: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
-	35,  // 34: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
-	170, // 35: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
-	34,  // 36: writ.node.v1.MetaState.splits:type_name -> writ.node.v1.Split
-	171, // 37: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
-	130, // 38: writ.node.v1.MetaState.apps:type_name -> writ.node.v1.MetaState.AppsEntry
-	131, // 39: writ.node.v1.MetaState.kind_records:type_name -> writ.node.v1.MetaState.KindRecordsEntry
-	53,  // 40: writ.node.v1.MetaState.schema_history:type_name -> writ.node.v1.SchemaHistory
-	48,  // 41: writ.node.v1.MetaState.stop_reservation:type_name -> writ.node.v1.StopReservation
+	66,  // 20: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
+	168, // 21: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
+	169, // 22: writ.node.v1.ReportResponse.apps:type_name -> writ.node.v1.NodeApps
+	111, // 23: writ.node.v1.RedeliverRequest.lane:type_name -> writ.node.v1.LaneName
+	170, // 24: writ.node.v1.ShardSagasRequest.request:type_name -> writ.node.v1.ListSagasRequest
+	32,  // 25: writ.node.v1.CountWaitingResponse.counts:type_name -> writ.node.v1.WaitingCount
+	129, // 26: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
+	41,  // 27: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
+	43,  // 28: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
+	39,  // 29: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
+	38,  // 30: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
+	171, // 31: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
+	130, // 32: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
+	131, // 33: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
+	37,  // 34: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
+	172, // 35: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
+	36,  // 36: writ.node.v1.MetaState.splits:type_name -> writ.node.v1.Split
+	173, // 37: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
+	132, // 38: writ.node.v1.MetaState.apps:type_name -> writ.node.v1.MetaState.AppsEntry
+	133, // 39: writ.node.v1.MetaState.kind_records:type_name -> writ.node.v1.MetaState.KindRecordsEntry
+	55,  // 40: writ.node.v1.MetaState.schema_history:type_name -> writ.node.v1.SchemaHistory
+	50,  // 41: writ.node.v1.MetaState.stop_reservation:type_name -> writ.node.v1.StopReservation
 	1,   // 42: writ.node.v1.Split.phase:type_name -> writ.node.v1.Split.Phase
-	39,  // 43: writ.node.v1.Split.children:type_name -> writ.node.v1.ShardPlacement
+	41,  // 43: writ.node.v1.Split.children:type_name -> writ.node.v1.ShardPlacement
 	2,   // 44: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
-	40,  // 45: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
-	132, // 46: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
-	33,  // 47: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
-	43,  // 48: writ.node.v1.MetaCommand.patch:type_name -> writ.node.v1.Patch
-	44,  // 49: writ.node.v1.Patch.fields:type_name -> writ.node.v1.FieldPatch
-	45,  // 50: writ.node.v1.FieldPatch.runs:type_name -> writ.node.v1.ListRun
-	43,  // 51: writ.node.v1.FieldPatch.patch:type_name -> writ.node.v1.Patch
-	47,  // 52: writ.node.v1.ReserveStopResponse.check:type_name -> writ.node.v1.StopCheck
-	133, // 53: writ.node.v1.KindSchema.commands:type_name -> writ.node.v1.KindSchema.CommandsEntry
-	134, // 54: writ.node.v1.KindSchema.queries:type_name -> writ.node.v1.KindSchema.QueriesEntry
-	135, // 55: writ.node.v1.KindSchema.journals:type_name -> writ.node.v1.KindSchema.JournalsEntry
-	52,  // 56: writ.node.v1.KindSchema.options:type_name -> writ.node.v1.KindOptions
-	136, // 57: writ.node.v1.KindOptions.retentions:type_name -> writ.node.v1.KindOptions.RetentionsEntry
-	137, // 58: writ.node.v1.KindOptions.key_names:type_name -> writ.node.v1.KindOptions.KeyNamesEntry
-	138, // 59: writ.node.v1.KindOptions.tables:type_name -> writ.node.v1.KindOptions.TablesEntry
-	139, // 60: writ.node.v1.KindOptions.sagas:type_name -> writ.node.v1.KindOptions.SagasEntry
-	172, // 61: writ.node.v1.KindOptions.requests:type_name -> writ.app.v1.Request
-	141, // 62: writ.node.v1.SchemaHistory.programs:type_name -> writ.node.v1.SchemaHistory.ProgramsEntry
-	142, // 63: writ.node.v1.SchemaHistory.nodes:type_name -> writ.node.v1.SchemaHistory.NodesEntry
-	143, // 64: writ.node.v1.ProgramHistory.kinds:type_name -> writ.node.v1.ProgramHistory.KindsEntry
-	144, // 65: writ.node.v1.ProgramHistory.removed:type_name -> writ.node.v1.ProgramHistory.RemovedEntry
-	51,  // 66: writ.node.v1.KindHistory.schema:type_name -> writ.node.v1.KindSchema
-	145, // 67: writ.node.v1.KindHistory.former_commands:type_name -> writ.node.v1.KindHistory.FormerCommandsEntry
-	146, // 68: writ.node.v1.KindHistory.former_tables:type_name -> writ.node.v1.KindHistory.FormerTablesEntry
-	147, // 69: writ.node.v1.KindHistory.former_journals:type_name -> writ.node.v1.KindHistory.FormerJournalsEntry
-	53,  // 70: writ.node.v1.GetSchemaHistoryResponse.history:type_name -> writ.node.v1.SchemaHistory
-	51,  // 71: writ.node.v1.KindRecord.schema:type_name -> writ.node.v1.KindSchema
-	148, // 72: writ.node.v1.KindRecord.removed:type_name -> writ.node.v1.KindRecord.RemovedEntry
-	149, // 73: writ.node.v1.RecordKindsRequest.records:type_name -> writ.node.v1.RecordKindsRequest.RecordsEntry
-	150, // 74: writ.node.v1.RecordKindsRequest.replaces:type_name -> writ.node.v1.RecordKindsRequest.ReplacesEntry
-	54,  // 75: writ.node.v1.RecordKindsRequest.version:type_name -> writ.node.v1.ProgramHistory
-	33,  // 76: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
-	64,  // 77: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
-	65,  // 78: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
-	173, // 79: writ.node.v1.StatusResponse.warnings:type_name -> writ.v1.Precondition
-	47,  // 80: writ.node.v1.StatusResponse.stop_check:type_name -> writ.node.v1.StopCheck
-	174, // 81: writ.node.v1.StatusResponse.problems:type_name -> writ.v1.Problem
-	175, // 82: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
-	64,  // 83: writ.node.v1.StatusResponse.children:type_name -> writ.node.v1.ShardStatus
-	151, // 84: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
-	176, // 85: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
-	152, // 86: writ.node.v1.ShardStatus.follower_lag:type_name -> writ.node.v1.ShardStatus.FollowerLagEntry
-	69,  // 87: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
-	68,  // 88: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
-	153, // 89: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
-	154, // 90: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
-	177, // 91: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	177, // 92: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
-	77,  // 93: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	109, // 94: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
-	177, // 95: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	177, // 96: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	178, // 97: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	109, // 98: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	78,  // 99: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	162, // 100: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	109, // 101: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	42,  // 45: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
+	134, // 46: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
+	35,  // 47: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
+	45,  // 48: writ.node.v1.MetaCommand.patch:type_name -> writ.node.v1.Patch
+	46,  // 49: writ.node.v1.Patch.fields:type_name -> writ.node.v1.FieldPatch
+	47,  // 50: writ.node.v1.FieldPatch.runs:type_name -> writ.node.v1.ListRun
+	45,  // 51: writ.node.v1.FieldPatch.patch:type_name -> writ.node.v1.Patch
+	49,  // 52: writ.node.v1.ReserveStopResponse.check:type_name -> writ.node.v1.StopCheck
+	135, // 53: writ.node.v1.KindSchema.commands:type_name -> writ.node.v1.KindSchema.CommandsEntry
+	136, // 54: writ.node.v1.KindSchema.queries:type_name -> writ.node.v1.KindSchema.QueriesEntry
+	137, // 55: writ.node.v1.KindSchema.journals:type_name -> writ.node.v1.KindSchema.JournalsEntry
+	54,  // 56: writ.node.v1.KindSchema.options:type_name -> writ.node.v1.KindOptions
+	138, // 57: writ.node.v1.KindOptions.retentions:type_name -> writ.node.v1.KindOptions.RetentionsEntry
+	139, // 58: writ.node.v1.KindOptions.key_names:type_name -> writ.node.v1.KindOptions.KeyNamesEntry
+	140, // 59: writ.node.v1.KindOptions.tables:type_name -> writ.node.v1.KindOptions.TablesEntry
+	141, // 60: writ.node.v1.KindOptions.sagas:type_name -> writ.node.v1.KindOptions.SagasEntry
+	174, // 61: writ.node.v1.KindOptions.requests:type_name -> writ.app.v1.Request
+	143, // 62: writ.node.v1.SchemaHistory.programs:type_name -> writ.node.v1.SchemaHistory.ProgramsEntry
+	144, // 63: writ.node.v1.SchemaHistory.nodes:type_name -> writ.node.v1.SchemaHistory.NodesEntry
+	145, // 64: writ.node.v1.ProgramHistory.kinds:type_name -> writ.node.v1.ProgramHistory.KindsEntry
+	146, // 65: writ.node.v1.ProgramHistory.removed:type_name -> writ.node.v1.ProgramHistory.RemovedEntry
+	53,  // 66: writ.node.v1.KindHistory.schema:type_name -> writ.node.v1.KindSchema
+	147, // 67: writ.node.v1.KindHistory.former_commands:type_name -> writ.node.v1.KindHistory.FormerCommandsEntry
+	148, // 68: writ.node.v1.KindHistory.former_tables:type_name -> writ.node.v1.KindHistory.FormerTablesEntry
+	149, // 69: writ.node.v1.KindHistory.former_journals:type_name -> writ.node.v1.KindHistory.FormerJournalsEntry
+	55,  // 70: writ.node.v1.GetSchemaHistoryResponse.history:type_name -> writ.node.v1.SchemaHistory
+	53,  // 71: writ.node.v1.KindRecord.schema:type_name -> writ.node.v1.KindSchema
+	150, // 72: writ.node.v1.KindRecord.removed:type_name -> writ.node.v1.KindRecord.RemovedEntry
+	151, // 73: writ.node.v1.RecordKindsRequest.records:type_name -> writ.node.v1.RecordKindsRequest.RecordsEntry
+	152, // 74: writ.node.v1.RecordKindsRequest.replaces:type_name -> writ.node.v1.RecordKindsRequest.ReplacesEntry
+	56,  // 75: writ.node.v1.RecordKindsRequest.version:type_name -> writ.node.v1.ProgramHistory
+	35,  // 76: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
+	66,  // 77: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
+	67,  // 78: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
+	175, // 79: writ.node.v1.StatusResponse.warnings:type_name -> writ.v1.Precondition
+	49,  // 80: writ.node.v1.StatusResponse.stop_check:type_name -> writ.node.v1.StopCheck
+	176, // 81: writ.node.v1.StatusResponse.problems:type_name -> writ.v1.Problem
+	177, // 82: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
+	66,  // 83: writ.node.v1.StatusResponse.children:type_name -> writ.node.v1.ShardStatus
+	153, // 84: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
+	178, // 85: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
+	154, // 86: writ.node.v1.ShardStatus.follower_lag:type_name -> writ.node.v1.ShardStatus.FollowerLagEntry
+	71,  // 87: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
+	70,  // 88: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
+	155, // 89: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	156, // 90: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	179, // 91: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	179, // 92: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	79,  // 93: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
+	111, // 94: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
+	179, // 95: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	179, // 96: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	180, // 97: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	111, // 98: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	80,  // 99: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	164, // 100: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	111, // 101: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
 	3,   // 102: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
-	78,  // 103: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	77,  // 104: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	162, // 105: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	179, // 106: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	177, // 107: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
+	80,  // 103: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	79,  // 104: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
+	164, // 105: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	181, // 106: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	179, // 107: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
 	4,   // 108: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
-	177, // 109: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	180, // 110: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	93,  // 111: writ.node.v1.ListBusiestResponse.entities:type_name -> writ.node.v1.BusyEntity
-	177, // 112: writ.node.v1.BusyEntity.entity:type_name -> writ.record.v1.Ref
-	95,  // 113: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	179, // 109: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	182, // 110: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	95,  // 111: writ.node.v1.ListBusiestResponse.entities:type_name -> writ.node.v1.BusyEntity
+	179, // 112: writ.node.v1.BusyEntity.entity:type_name -> writ.record.v1.Ref
+	97,  // 113: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
 	2,   // 114: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	155, // 115: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
-	41,  // 116: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
-	37,  // 117: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
-	37,  // 118: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	177, // 119: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	177, // 120: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	109, // 121: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	111, // 122: writ.node.v1.LookupLanesRequest.fingerprints:type_name -> writ.node.v1.FingerprintQuery
-	71,  // 123: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	181, // 124: writ.node.v1.LookupLanesResponse.counters:type_name -> writ.record.v1.Counters
-	35,  // 125: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	182, // 126: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	177, // 127: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	177, // 128: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	183, // 129: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	184, // 130: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	123, // 131: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	71,  // 132: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	185, // 133: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	180, // 134: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
-	177, // 135: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	178, // 136: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	162, // 137: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	125, // 138: writ.node.v1.PurgeLogRequest.waits:type_name -> writ.node.v1.LogWait
-	125, // 139: writ.node.v1.PurgeLogResponse.waits:type_name -> writ.node.v1.LogWait
-	38,  // 140: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	186, // 141: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	186, // 142: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	187, // 143: writ.node.v1.MetaState.AppsEntry.value:type_name -> writ.node.v1.App
-	58,  // 144: writ.node.v1.MetaState.KindRecordsEntry.value:type_name -> writ.node.v1.KindRecord
-	140, // 145: writ.node.v1.KindOptions.RetentionsEntry.value:type_name -> writ.node.v1.KindOptions.Retention
-	188, // 146: writ.node.v1.KindOptions.SagasEntry.value:type_name -> writ.app.v1.Saga
-	54,  // 147: writ.node.v1.SchemaHistory.ProgramsEntry.value:type_name -> writ.node.v1.ProgramHistory
-	55,  // 148: writ.node.v1.ProgramHistory.KindsEntry.value:type_name -> writ.node.v1.KindHistory
-	58,  // 149: writ.node.v1.RecordKindsRequest.RecordsEntry.value:type_name -> writ.node.v1.KindRecord
-	51,  // 150: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
+	157, // 115: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	43,  // 116: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
+	39,  // 117: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
+	39,  // 118: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
+	179, // 119: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	179, // 120: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	111, // 121: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	113, // 122: writ.node.v1.LookupLanesRequest.fingerprints:type_name -> writ.node.v1.FingerprintQuery
+	73,  // 123: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	183, // 124: writ.node.v1.LookupLanesResponse.counters:type_name -> writ.record.v1.Counters
+	37,  // 125: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
+	184, // 126: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	179, // 127: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	179, // 128: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	185, // 129: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	186, // 130: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	125, // 131: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	73,  // 132: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	187, // 133: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	182, // 134: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
+	179, // 135: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	180, // 136: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	164, // 137: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	127, // 138: writ.node.v1.PurgeLogRequest.waits:type_name -> writ.node.v1.LogWait
+	127, // 139: writ.node.v1.PurgeLogResponse.waits:type_name -> writ.node.v1.LogWait
+	40,  // 140: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	188, // 141: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	188, // 142: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	189, // 143: writ.node.v1.MetaState.AppsEntry.value:type_name -> writ.node.v1.App
+	60,  // 144: writ.node.v1.MetaState.KindRecordsEntry.value:type_name -> writ.node.v1.KindRecord
+	142, // 145: writ.node.v1.KindOptions.RetentionsEntry.value:type_name -> writ.node.v1.KindOptions.Retention
+	190, // 146: writ.node.v1.KindOptions.SagasEntry.value:type_name -> writ.app.v1.Saga
+	56,  // 147: writ.node.v1.SchemaHistory.ProgramsEntry.value:type_name -> writ.node.v1.ProgramHistory
+	57,  // 148: writ.node.v1.ProgramHistory.KindsEntry.value:type_name -> writ.node.v1.KindHistory
+	60,  // 149: writ.node.v1.RecordKindsRequest.RecordsEntry.value:type_name -> writ.node.v1.KindRecord
+	53,  // 150: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
 	5,   // 151: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
 	11,  // 152: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
 	15,  // 153: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	17,  // 154: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	19,  // 155: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	21,  // 156: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	110, // 157: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	113, // 158: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	115, // 159: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	189, // 160: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
-	23,  // 161: writ.node.v1.NodeService.Redeliver:input_type -> writ.node.v1.RedeliverRequest
-	25,  // 162: writ.node.v1.NodeService.RaiseFormat:input_type -> writ.node.v1.RaiseFormatRequest
-	27,  // 163: writ.node.v1.NodeService.ShardSagas:input_type -> writ.node.v1.ShardSagasRequest
-	28,  // 164: writ.node.v1.NodeService.CountWaiting:input_type -> writ.node.v1.CountWaitingRequest
-	31,  // 165: writ.node.v1.NodeService.SourceBacklog:input_type -> writ.node.v1.SourceBacklogRequest
-	46,  // 166: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	66,  // 167: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	70,  // 168: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	72,  // 169: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	76,  // 170: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	99,  // 171: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	101, // 172: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	190, // 173: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
-	73,  // 174: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
-	124, // 175: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
-	49,  // 176: writ.node.v1.AdminService.ReserveStop:input_type -> writ.node.v1.ReserveStopRequest
-	103, // 177: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	191, // 178: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	105, // 179: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	117, // 180: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	119, // 181: writ.node.v1.AdminService.CountEvents:input_type -> writ.node.v1.CountEventsRequest
-	79,  // 182: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	81,  // 183: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	107, // 184: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	85,  // 185: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	86,  // 186: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
-	168, // 187: writ.node.v1.AdminService.ListSagas:input_type -> writ.node.v1.ListSagasRequest
-	192, // 188: writ.node.v1.AdminService.ChangeSaga:input_type -> writ.node.v1.ChangeSagaRequest
-	88,  // 189: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
-	193, // 190: writ.node.v1.AdminService.RepairEntity:input_type -> writ.node.v1.RepairEntityRequest
-	61,  // 191: writ.node.v1.AdminService.AcceptKinds:input_type -> writ.node.v1.AcceptKindsRequest
-	59,  // 192: writ.node.v1.AdminService.RecordKinds:input_type -> writ.node.v1.RecordKindsRequest
-	56,  // 193: writ.node.v1.AdminService.GetSchemaHistory:input_type -> writ.node.v1.GetSchemaHistoryRequest
-	94,  // 194: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	91,  // 195: writ.node.v1.AdminService.ListBusiest:input_type -> writ.node.v1.ListBusiestRequest
-	97,  // 196: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	83,  // 197: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	121, // 198: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	194, // 199: writ.node.v1.AdminService.Deploy:input_type -> writ.node.v1.DeployRequest
-	195, // 200: writ.node.v1.AdminService.CheckApp:input_type -> writ.node.v1.CheckAppRequest
-	196, // 201: writ.node.v1.AdminService.ListApps:input_type -> writ.node.v1.ListAppsRequest
-	197, // 202: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	198, // 203: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	199, // 204: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	200, // 205: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	201, // 206: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
-	6,   // 207: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	12,  // 208: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	16,  // 209: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	18,  // 210: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	20,  // 211: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	22,  // 212: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	112, // 213: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	114, // 214: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	116, // 215: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	202, // 216: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	24,  // 217: writ.node.v1.NodeService.Redeliver:output_type -> writ.node.v1.RedeliverResponse
-	26,  // 218: writ.node.v1.NodeService.RaiseFormat:output_type -> writ.node.v1.RaiseFormatResponse
-	203, // 219: writ.node.v1.NodeService.ShardSagas:output_type -> writ.node.v1.ListSagasResponse
-	29,  // 220: writ.node.v1.NodeService.CountWaiting:output_type -> writ.node.v1.CountWaitingResponse
-	32,  // 221: writ.node.v1.NodeService.SourceBacklog:output_type -> writ.node.v1.SourceBacklogResponse
-	63,  // 222: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	67,  // 223: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	71,  // 224: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	75,  // 225: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	78,  // 226: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	100, // 227: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	102, // 228: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	204, // 229: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
-	74,  // 230: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	126, // 231: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
-	50,  // 232: writ.node.v1.AdminService.ReserveStop:output_type -> writ.node.v1.ReserveStopResponse
-	104, // 233: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	205, // 234: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	106, // 235: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	118, // 236: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	120, // 237: writ.node.v1.AdminService.CountEvents:output_type -> writ.node.v1.CountEventsResponse
-	80,  // 238: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	82,  // 239: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	108, // 240: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	90,  // 241: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	87,  // 242: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
-	203, // 243: writ.node.v1.AdminService.ListSagas:output_type -> writ.node.v1.ListSagasResponse
-	206, // 244: writ.node.v1.AdminService.ChangeSaga:output_type -> writ.node.v1.ChangeSagaResponse
-	89,  // 245: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
-	207, // 246: writ.node.v1.AdminService.RepairEntity:output_type -> writ.node.v1.RepairEntityResponse
-	62,  // 247: writ.node.v1.AdminService.AcceptKinds:output_type -> writ.node.v1.AcceptKindsResponse
-	60,  // 248: writ.node.v1.AdminService.RecordKinds:output_type -> writ.node.v1.RecordKindsResponse
-	57,  // 249: writ.node.v1.AdminService.GetSchemaHistory:output_type -> writ.node.v1.GetSchemaHistoryResponse
-	96,  // 250: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	92,  // 251: writ.node.v1.AdminService.ListBusiest:output_type -> writ.node.v1.ListBusiestResponse
-	98,  // 252: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	84,  // 253: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	122, // 254: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	208, // 255: writ.node.v1.AdminService.Deploy:output_type -> writ.node.v1.DeployResponse
-	209, // 256: writ.node.v1.AdminService.CheckApp:output_type -> writ.node.v1.CheckAppResponse
-	210, // 257: writ.node.v1.AdminService.ListApps:output_type -> writ.node.v1.ListAppsResponse
-	211, // 258: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	212, // 259: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	213, // 260: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	214, // 261: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	215, // 262: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
-	207, // [207:263] is the sub-list for method output_type
-	151, // [151:207] is the sub-list for method input_type
+	19,  // 154: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	21,  // 155: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	23,  // 156: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	112, // 157: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	115, // 158: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	117, // 159: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	191, // 160: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	25,  // 161: writ.node.v1.NodeService.Redeliver:input_type -> writ.node.v1.RedeliverRequest
+	27,  // 162: writ.node.v1.NodeService.RaiseFormat:input_type -> writ.node.v1.RaiseFormatRequest
+	29,  // 163: writ.node.v1.NodeService.ShardSagas:input_type -> writ.node.v1.ShardSagasRequest
+	30,  // 164: writ.node.v1.NodeService.CountWaiting:input_type -> writ.node.v1.CountWaitingRequest
+	33,  // 165: writ.node.v1.NodeService.SourceBacklog:input_type -> writ.node.v1.SourceBacklogRequest
+	48,  // 166: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	68,  // 167: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	72,  // 168: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	74,  // 169: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	78,  // 170: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	101, // 171: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	103, // 172: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	192, // 173: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
+	75,  // 174: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
+	126, // 175: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
+	51,  // 176: writ.node.v1.AdminService.ReserveStop:input_type -> writ.node.v1.ReserveStopRequest
+	17,  // 177: writ.node.v1.AdminService.Init:input_type -> writ.node.v1.InitRequest
+	105, // 178: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	193, // 179: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	107, // 180: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	119, // 181: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	121, // 182: writ.node.v1.AdminService.CountEvents:input_type -> writ.node.v1.CountEventsRequest
+	81,  // 183: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	83,  // 184: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	109, // 185: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	87,  // 186: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	88,  // 187: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
+	170, // 188: writ.node.v1.AdminService.ListSagas:input_type -> writ.node.v1.ListSagasRequest
+	194, // 189: writ.node.v1.AdminService.ChangeSaga:input_type -> writ.node.v1.ChangeSagaRequest
+	90,  // 190: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
+	195, // 191: writ.node.v1.AdminService.RepairEntity:input_type -> writ.node.v1.RepairEntityRequest
+	63,  // 192: writ.node.v1.AdminService.AcceptKinds:input_type -> writ.node.v1.AcceptKindsRequest
+	61,  // 193: writ.node.v1.AdminService.RecordKinds:input_type -> writ.node.v1.RecordKindsRequest
+	58,  // 194: writ.node.v1.AdminService.GetSchemaHistory:input_type -> writ.node.v1.GetSchemaHistoryRequest
+	96,  // 195: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	93,  // 196: writ.node.v1.AdminService.ListBusiest:input_type -> writ.node.v1.ListBusiestRequest
+	99,  // 197: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	85,  // 198: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	123, // 199: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	196, // 200: writ.node.v1.AdminService.Deploy:input_type -> writ.node.v1.DeployRequest
+	197, // 201: writ.node.v1.AdminService.CheckApp:input_type -> writ.node.v1.CheckAppRequest
+	198, // 202: writ.node.v1.AdminService.ListApps:input_type -> writ.node.v1.ListAppsRequest
+	199, // 203: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	200, // 204: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	201, // 205: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	202, // 206: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	203, // 207: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
+	6,   // 208: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	12,  // 209: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	16,  // 210: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	20,  // 211: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	22,  // 212: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	24,  // 213: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	114, // 214: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	116, // 215: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	118, // 216: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	204, // 217: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	26,  // 218: writ.node.v1.NodeService.Redeliver:output_type -> writ.node.v1.RedeliverResponse
+	28,  // 219: writ.node.v1.NodeService.RaiseFormat:output_type -> writ.node.v1.RaiseFormatResponse
+	205, // 220: writ.node.v1.NodeService.ShardSagas:output_type -> writ.node.v1.ListSagasResponse
+	31,  // 221: writ.node.v1.NodeService.CountWaiting:output_type -> writ.node.v1.CountWaitingResponse
+	34,  // 222: writ.node.v1.NodeService.SourceBacklog:output_type -> writ.node.v1.SourceBacklogResponse
+	65,  // 223: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	69,  // 224: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	73,  // 225: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	77,  // 226: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	80,  // 227: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	102, // 228: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	104, // 229: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	206, // 230: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
+	76,  // 231: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	128, // 232: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	52,  // 233: writ.node.v1.AdminService.ReserveStop:output_type -> writ.node.v1.ReserveStopResponse
+	18,  // 234: writ.node.v1.AdminService.Init:output_type -> writ.node.v1.InitResponse
+	106, // 235: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	207, // 236: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	108, // 237: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	120, // 238: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	122, // 239: writ.node.v1.AdminService.CountEvents:output_type -> writ.node.v1.CountEventsResponse
+	82,  // 240: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	84,  // 241: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	110, // 242: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	92,  // 243: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	89,  // 244: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
+	205, // 245: writ.node.v1.AdminService.ListSagas:output_type -> writ.node.v1.ListSagasResponse
+	208, // 246: writ.node.v1.AdminService.ChangeSaga:output_type -> writ.node.v1.ChangeSagaResponse
+	91,  // 247: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
+	209, // 248: writ.node.v1.AdminService.RepairEntity:output_type -> writ.node.v1.RepairEntityResponse
+	64,  // 249: writ.node.v1.AdminService.AcceptKinds:output_type -> writ.node.v1.AcceptKindsResponse
+	62,  // 250: writ.node.v1.AdminService.RecordKinds:output_type -> writ.node.v1.RecordKindsResponse
+	59,  // 251: writ.node.v1.AdminService.GetSchemaHistory:output_type -> writ.node.v1.GetSchemaHistoryResponse
+	98,  // 252: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	94,  // 253: writ.node.v1.AdminService.ListBusiest:output_type -> writ.node.v1.ListBusiestResponse
+	100, // 254: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	86,  // 255: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	124, // 256: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	210, // 257: writ.node.v1.AdminService.Deploy:output_type -> writ.node.v1.DeployResponse
+	211, // 258: writ.node.v1.AdminService.CheckApp:output_type -> writ.node.v1.CheckAppResponse
+	212, // 259: writ.node.v1.AdminService.ListApps:output_type -> writ.node.v1.ListAppsResponse
+	213, // 260: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	214, // 261: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	215, // 262: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	216, // 263: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	217, // 264: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
+	208, // [208:265] is the sub-list for method output_type
+	151, // [151:208] is the sub-list for method input_type
 	151, // [151:151] is the sub-list for extension type_name
 	151, // [151:151] is the sub-list for extension extendee
 	0,   // [0:151] is the sub-list for field type_name
@@ -11123,22 +11242,22 @@ func file_writ_node_v1_node_proto_init() {
 		(*ForwardResponse_Outcome)(nil),
 		(*ForwardResponse_Job)(nil),
 	}
-	file_writ_node_v1_node_proto_msgTypes[14].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[17].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[27].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[59].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[60].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[75].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[85].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[100].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[115].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[16].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[19].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[29].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[61].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[62].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[77].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[87].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[102].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[117].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_node_proto_rawDesc), len(file_writ_node_v1_node_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   151,
+			NumMessages:   153,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -713,6 +713,7 @@ const (
 	AdminService_CompactReplica_FullMethodName    = "/writ.node.v1.AdminService/CompactReplica"
 	AdminService_PurgeLog_FullMethodName          = "/writ.node.v1.AdminService/PurgeLog"
 	AdminService_ReserveStop_FullMethodName       = "/writ.node.v1.AdminService/ReserveStop"
+	AdminService_Init_FullMethodName              = "/writ.node.v1.AdminService/Init"
 	AdminService_Upgrade_FullMethodName           = "/writ.node.v1.AdminService/Upgrade"
 	AdminService_Resume_FullMethodName            = "/writ.node.v1.AdminService/Resume"
 	AdminService_SetContract_FullMethodName       = "/writ.node.v1.AdminService/SetContract"
@@ -775,6 +776,8 @@ type AdminServiceClient interface {
 	PurgeLog(ctx context.Context, in *PurgeLogRequest, opts ...grpc.CallOption) (*PurgeLogResponse, error)
 	// ReserveStop checks whether a node can stop, and if so keeps all other callers from getting that answer.
 	ReserveStop(ctx context.Context, in *ReserveStopRequest, opts ...grpc.CallOption) (*ReserveStopResponse, error)
+	// Init forms a new cluster if all initial nodes answer and are empty. It changes nothing in a cluster that exists.
+	Init(ctx context.Context, in *InitRequest, opts ...grpc.CallOption) (*InitResponse, error)
 	// Upgrade raises the active format to the newest one that all nodes read.
 	Upgrade(ctx context.Context, in *UpgradeRequest, opts ...grpc.CallOption) (*UpgradeResponse, error)
 	// Resume restarts the events, sinks and sources that a restore has paused.
@@ -975,6 +978,16 @@ func (c *adminServiceClient) ReserveStop(ctx context.Context, in *ReserveStopReq
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ReserveStopResponse)
 	err := c.cc.Invoke(ctx, AdminService_ReserveStop_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) Init(ctx context.Context, in *InitRequest, opts ...grpc.CallOption) (*InitResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(InitResponse)
+	err := c.cc.Invoke(ctx, AdminService_Init_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1329,6 +1342,8 @@ type AdminServiceServer interface {
 	PurgeLog(context.Context, *PurgeLogRequest) (*PurgeLogResponse, error)
 	// ReserveStop checks whether a node can stop, and if so keeps all other callers from getting that answer.
 	ReserveStop(context.Context, *ReserveStopRequest) (*ReserveStopResponse, error)
+	// Init forms a new cluster if all initial nodes answer and are empty. It changes nothing in a cluster that exists.
+	Init(context.Context, *InitRequest) (*InitResponse, error)
 	// Upgrade raises the active format to the newest one that all nodes read.
 	Upgrade(context.Context, *UpgradeRequest) (*UpgradeResponse, error)
 	// Resume restarts the events, sinks and sources that a restore has paused.
@@ -1439,6 +1454,9 @@ func (UnimplementedAdminServiceServer) PurgeLog(context.Context, *PurgeLogReques
 }
 func (UnimplementedAdminServiceServer) ReserveStop(context.Context, *ReserveStopRequest) (*ReserveStopResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReserveStop not implemented")
+}
+func (UnimplementedAdminServiceServer) Init(context.Context, *InitRequest) (*InitResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Init not implemented")
 }
 func (UnimplementedAdminServiceServer) Upgrade(context.Context, *UpgradeRequest) (*UpgradeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Upgrade not implemented")
@@ -1731,6 +1749,24 @@ func _AdminService_ReserveStop_Handler(srv interface{}, ctx context.Context, dec
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AdminServiceServer).ReserveStop(ctx, req.(*ReserveStopRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_Init_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(InitRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).Init(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_Init_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).Init(ctx, req.(*InitRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -2303,6 +2339,10 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ReserveStop",
 			Handler:    _AdminService_ReserveStop_Handler,
+		},
+		{
+			MethodName: "Init",
+			Handler:    _AdminService_Init_Handler,
 		},
 		{
 			MethodName: "Upgrade",

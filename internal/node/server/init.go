@@ -1,0 +1,27 @@
+package server
+
+import (
+	"context"
+
+	"writ/actors/entity"
+	"writ/internal/base/grpcerr"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// Init implements AdminService. A node without a cluster forwards the call to the first of the initial nodes.
+func (a *admin) Init(ctx context.Context, req *nodev1.InitRequest) (*nodev1.InitResponse, error) {
+	select {
+	case <-a.node.Gossip.Settled(): // until then, the node could overlook a cluster
+	case <-ctx.Done():
+		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "node %s is still looking for the other nodes", a.node.ID))
+	}
+	founder := a.node.Formation.Founder()
+	switch {
+	case founder == a.node.ID:
+		res, err := a.node.Formation.Init(ctx, req.GetDryRun())
+		return res, grpcerr.ToStatus(err)
+	case !a.node.Alive(founder):
+		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "every initial node must answer and be empty: waiting for %s (not seen in gossip)", founder))
+	}
+	return forwardToNode(ctx, a, founder, req, nodev1.AdminServiceClient.Init)
+}
