@@ -28,7 +28,7 @@ func main() {
 	flag.BoolVar(&w.deposits, "deposits", true, "begin with a deposit of 1,000.00 EUR to each account")
 	flag.StringVar(&w.prefix, "prefix", "sample", "beginning of all keys and account names")
 	flag.Uint64Var(&w.seed, "seed", 1, "seed of the random choices")
-	flag.StringVar(&w.issuedAt, "issued-at", "", "time to put into each line, RFC 3339: then the file may be sent again at any time")
+	flag.StringVar(&w.issuedAt, "issued-at", "", "time to put into each line, RFC 3339; without it, \"writ submit\" needs --issued-at")
 	flag.Parse()
 	if w.accounts < 2 || w.transfers < 0 || flag.NArg() > 0 {
 		flag.Usage()

@@ -120,7 +120,7 @@ func (r *rig) archiveLog() (archive string) {
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() {
-		_, _ = r.cli.Run(ctx, "backup", "run", "--to", archive, "--log-every", "1s", "--share", "100", "--addr", r.addr())
+		_, _ = r.cli.Run(ctx, "backup", "run", "--unencrypted", "--to", archive, "--log-every", "1s", "--share", "100", "--addr", r.addr())
 	})
 	r.t.Cleanup(func() {
 		stop()
@@ -247,7 +247,7 @@ func TestProcessNetworkHeldFaults(t *testing.T) {
 	must(t, errors.Join(cutLink(n, "n1", "n2"), cutLink(n, "n1", "n3")))
 	b.wantProgress("n2", "n3")
 	r.awaitPoint(within(t, time.Minute), archive, time.Now())
-	r.succeeds("backup", "create", "--to", t.TempDir(), "--share", "100", "--addr", r.addr())
+	r.succeeds("backup", "create", "--unencrypted", "--to", t.TempDir(), "--share", "100", "--addr", r.addr())
 	must(t, n.Mend())
 	must(t, AwaitReady(within(t, progressLimit), r.cluster, all...))
 	r.audit()

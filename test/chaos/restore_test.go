@@ -51,5 +51,5 @@ func TestProcessRestoreTwice(t *testing.T) {
 
 func (r *rig) backUp(to string) {
 	r.t.Helper()
-	r.succeeds("backup", "create", "--to", to, "--share", "100", "--addr", r.addr())
+	r.succeeds("backup", "create", "--unencrypted", "--to", to, "--share", "100", "--addr", r.addr())
 }

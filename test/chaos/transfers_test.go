@@ -52,7 +52,7 @@ func writeTransfers(t *testing.T, path string, random *rand.Rand, accounts, n in
 
 // submit runs `writ submit --file`.
 func (r *rig) submit(path string) (summary, error) {
-	res, err := r.cli.Run(within(r.t, 10*time.Minute), "submit", "--addr", r.addr(), "--file", path, "--clients", "32", "--keep-going", "--json")
+	res, err := r.cli.Run(within(r.t, 10*time.Minute), "submit", "--addr", r.addr(), "--file", path, "--issued-at", time.Now().Format(time.RFC3339Nano), "--clients", "32", "--keep-going", "--json")
 	if err != nil {
 		return summary{}, err
 	}

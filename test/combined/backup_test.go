@@ -60,12 +60,12 @@ func (w *world) backups(name string) string { return w.path(fmt.Sprint(name, "-"
 // backup within a run, so any further backup is one that closes a gap.
 func (w *world) startArchive() {
 	began := time.Now()
-	w.insist("backup", "create", "--to", w.backups("manual"))
+	w.insist("backup", "create", "--unencrypted", "--to", w.backups("manual"))
 	ctx, cancel := context.WithCancel(w.ctx)
 	a, first := &archive{began: began}, make(chan struct{})
 	var running sync.WaitGroup
 	reader, writer := io.Pipe()
-	args := append([]string{"backup", "run", "--to", w.backups("log"), "--log-every", archiveInterval.String(), "--json"}, w.connection()...)
+	args := append([]string{"backup", "run", "--unencrypted", "--to", w.backups("log"), "--log-every", archiveInterval.String(), "--json"}, w.connection()...)
 	running.Go(func() {
 		status := w.execute(ctx, nil, args, writer, a)
 		if ctx.Err() == nil {
@@ -97,7 +97,9 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-func backUp(w *world, _ *rand.Rand) { w.operate("backup", "create", "--to", w.backups("manual")) }
+func backUp(w *world, _ *rand.Rand) {
+	w.operate("backup", "create", "--unencrypted", "--to", w.backups("manual"))
+}
 
 // checkBackups restores each backup of the present cluster, and the end of its archived log. A restore audits
 // every shard, and compares the two ends of every lane. It returns the latest cut of each location.

@@ -389,7 +389,7 @@ func (t *trial) sendSnapshots() {
 
 // restore also loses what the backup has not synced.
 func (t *trial) restore() {
-	t.insist("backup", "create", "--to", t.path(t.disks, "backups"))
+	t.insist("backup", "create", "--unencrypted", "--to", t.path(t.disks, "backups"))
 	t.stopAll()
 	t.victim.dir = t.path(t.disks, "restored")
 	t.watch(func() (err error) {

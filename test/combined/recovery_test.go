@@ -55,7 +55,7 @@ func (s *sagas) backUpTreesThatEnd(r *rand.Rand) {
 		ordering.Go(func() { s.w.submit(t.request, time.Second) })
 	}
 	ordering.Wait()
-	s.w.insist("backup", "create", "--to", s.w.backups("manual"), "--share", "100")
+	s.w.insist("backup", "create", "--unencrypted", "--to", s.w.backups("manual"), "--share", "100")
 	s.w.pass(2 * tourDeadline)
 	open, err := s.open()
 	s.mu.Lock()

@@ -267,7 +267,7 @@ func (a *application) export(tenant string, k *kind) output {
 		}
 	}
 	a.mu.Unlock()
-	out := a.w.writOf(a.w.release(), []string{"export", "--tenant", tenant, "--kind", k.name}, a.w.connection()...)
+	out := a.w.writOf(a.w.release(), []string{"export", "--allow-empty", "--tenant", tenant, "--kind", k.name}, a.w.connection()...)
 	all, err := parseExport(out.stdout, k)
 	if out.stdout = ""; out.status != 0 || err != nil {
 		a.w.report(err)

@@ -65,7 +65,7 @@ func TestRestoreFromS3(t *testing.T) {
 
 	lost := serve()
 	deposit("a")
-	archiving := processtest.Start(t, writ("backup", "run", "--schedule", "1h", "--log-every", "1s"))
+	archiving := processtest.Start(t, writ("backup", "run", "--unencrypted", "--schedule", "1h", "--log-every", "1s"))
 	awaitArchived(1)
 	deposit("b")
 	awaitArchived(2)

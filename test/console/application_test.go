@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/go-rod/rod/lib/input"
 
@@ -24,8 +25,8 @@ func TestTheApplication(t *testing.T) {
 	for i := range 110 {
 		lines += line("diary", "ann", fmt.Sprint("page-", i), 1, "")
 	}
-	n.writ(t, "submit", "--file", file(t, lines+line("diary", hostile, markup, 1, markup)))
-	n.mayFail(t, "submit", "--file", file(t, line("diary", "late", "slow", 13, "")+line("account", "nobody", "negative", -1, "")))
+	n.writ(t, "submit", "--issued-at", time.Now().Format(time.RFC3339Nano), "--file", file(t, lines+line("diary", hostile, markup, 1, markup)))
+	n.mayFail(t, "submit", "--issued-at", time.Now().Format(time.RFC3339Nano), "--file", file(t, line("diary", "late", "slow", 13, "")+line("account", "nobody", "negative", -1, "")))
 	n.deposit(t, "of-acme", "opening", "--token", "client-token")
 	n.deposit(t, "of-hostile", "opening", "--token", "hostile-token")
 
@@ -103,7 +104,7 @@ func TestTheApplication(t *testing.T) {
 	b.enter("Token", "operate-token")
 	b.press("Disks and backups")
 	b.see("no record of a backup")
-	n.writ(t, "backup", "create", "--to", t.TempDir())
+	n.writ(t, "backup", "create", "--unencrypted", "--to", t.TempDir())
 	b.look("storage", " ago", "GiB", "%")
 	b.press("Tenants")
 	b.see("acme")

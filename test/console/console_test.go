@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/go-rod/rod/lib/input"
 )
@@ -179,7 +180,7 @@ func TestWithoutTokens(t *testing.T) {
 	for i := range 51 {
 		lines += fmt.Sprintf(`{"kind": "account", "id": "a%02d", "key": "k%[1]d", "command": {"@type": "writ.account.v1.Deposit", "amount_minor": 1, "currency": "EUR"}}`+"\n", i)
 	}
-	n.writ(t, "submit", "--file", file(t, lines))
+	n.writ(t, "submit", "--issued-at", time.Now().Format(time.RFC3339Nano), "--file", file(t, lines))
 	n.writ(t, "lanes", "pause", "--destination", "account/nobody", "--yes")
 	b := newTab(t, n)
 	b.see("4 of 4", "read-only")

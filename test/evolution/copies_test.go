@@ -16,6 +16,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -221,10 +222,10 @@ func (c company) read(a team, id string) {
 func (c company) write(a team, prefix string) {
 	for way, line := range map[string]string{
 		"submit":  "submit --entity KIND/ID --command Pay --key k --data DATA",
-		"lines":   "submit --file LINES",
-		"csv":     "submit --file ROWS --csv --kind KIND --command Pay",
+		"lines":   "submit --issued-at NOW --file LINES",
+		"csv":     "submit --issued-at NOW --file ROWS --csv --kind KIND --command Pay",
 		"webhook": `sources send hooks --secrets SECRETS --http ADDRESS --id ID --data {"type":"KIND","id":"ID","data":DATA}`,
-		"job":     "entities send --kind KIND --prefix ID --command Pay --data DATA",
+		"job":     "entities send --name KIND-ID --kind KIND --prefix ID --command Pay --data DATA",
 		"repair":  "entities repair --entity KIND/ID --if-version 1 --state STATE",
 	} {
 		id := prefix + way
@@ -235,7 +236,7 @@ func (c company) write(a team, prefix string) {
 		rows := fmt.Sprintf("id,key,%s\n%s,k,%s-%[2]s\n", strings.Join(a.fields, ","), id, strings.Join(a.fields, "-"+id+","))
 		c.ok(c.writ(strings.NewReplacer(
 			"KIND", a.kind, "ID", id, "DATA", a.input(id), "STATE", a.output(id), "SECRETS", c.dir, "ADDRESS", strings.TrimPrefix(c.url, "http://"),
-			"LINES", c.file(id+".jsonl", lines), "ROWS", c.file(id+".csv", rows),
+			"NOW", time.Now().Format(time.RFC3339Nano), "LINES", c.file(id+".jsonl", lines), "ROWS", c.file(id+".csv", rows),
 		).Replace(line)))
 		c.expect(a, id, line, 1, c.get("/v1/"+a.kind+"/"+id))
 	}

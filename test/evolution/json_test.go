@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -49,9 +50,9 @@ func TestJSONThroughEveryInterface(t *testing.T) {
 		return called
 	})
 	for id, line := range map[string]string{
-		"lines":  "submit --file " + c.file("lines", `{"kind":"doc","id":"lines","key":"k","command":{"@type":"app.Doc",`+jsonField+`}}`),
-		"csv":    "submit --csv --kind doc --command Doc --file " + c.file("rows", "id,key,data\ncsv,k,\""+strings.ReplaceAll(jsonValue, `"`, `""`)+`"`),
-		"job":    "entities send --kind doc --prefix job --command Doc --data " + jsonBody,
+		"lines":  "submit --issued-at " + time.Now().Format(time.RFC3339Nano) + " --file " + c.file("lines", `{"kind":"doc","id":"lines","key":"k","command":{"@type":"app.Doc",`+jsonField+`}}`),
+		"csv":    "submit --issued-at " + time.Now().Format(time.RFC3339Nano) + " --csv --kind doc --command Doc --file " + c.file("rows", "id,key,data\ncsv,k,\""+strings.ReplaceAll(jsonValue, `"`, `""`)+`"`),
+		"job":    "entities send --name docs --kind doc --prefix job --command Doc --data " + jsonBody,
 		"repair": "entities repair --entity doc/repair --if-version 1 --state " + jsonBody,
 		"hook": fmt.Sprintf(`sources send hooks --secrets %s --http %s --id k --data {"type":"doc","id":"hook","data":%s}`,
 			c.dir, strings.TrimPrefix(c.url, "http://"), jsonBody),

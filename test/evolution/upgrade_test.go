@@ -3,6 +3,7 @@ package evolution
 import (
 	"regexp"
 	"testing"
+	"time"
 )
 
 // expect returns a function that checks an exit status or HTTP status, and matches the output against patterns.
@@ -36,7 +37,7 @@ func TestLifeOfAnApp(t *testing.T) {
 	c.expect(200, `"format":\s*"decimal"`, `"enum":\s*\[\s*"cancelled",\s*"open"`)(c.call("openapi.json", ""))
 	c.expect(400, "field.due", "field.status")(c.call("order/c/Order", `{"due":"2026-02-30","status":"lost"}`))
 	file := write(t, dir, "orders.csv", "id;key;total;due;status\nc;k;9,50;;Open\nd;k;1.250;01.02.2026;\n")
-	submit := "submit --csv --kind order --command Order --file " + file
+	submit := "submit --csv --kind order --command Order --file " + file + " --issued-at " + time.Now().Format(time.RFC3339Nano)
 	c.expect(4, "line 3.*--decimal-separator")(c.writ(submit))
 	c.expect(200, `"count":2`)(c.call("order:count", ""))
 	c.expect(0)(c.writ(submit + " --decimal-separator , --date-order dmy"))
@@ -50,7 +51,7 @@ func TestLifeOfAnApp(t *testing.T) {
 	c.start(last)
 	c.expect(0, `"id":"a".*"status":"canceled","total":"0"`)(c.writ("export --kind order"))
 	c.expect(200, `"replayed":true`)(c.call("order/a/Order", `{"status":"cancelled"}`))
-	c.expect(1, "total: is required")(c.writ("entities send --kind order --command Order"))
+	c.expect(1, "total: is required")(c.writ("entities send --name orders --kind order --command Order"))
 	c.expect(400, "total: is required")(c.call("order/e/Order", `{"status":"cancelled"}`))
 	c.expect(200, `"status":"canceled"`)(c.call("order/e/Order", `{"status":"cancelled","total":"0"}`))
 

@@ -154,7 +154,7 @@ func (w *town) trySubmit(lines ...string) (s submitted, err error) {
 	}
 	ctx, cancel := w.within()
 	defer cancel()
-	res, err := w.cli.Run(ctx, "submit", "--addr", w.addrs(), "--file", file, "--json", "--timeout", (timeout - 10*time.Second).String())
+	res, err := w.cli.Run(ctx, "submit", "--addr", w.addrs(), "--file", file, "--issued-at", time.Now().Format(time.RFC3339Nano), "--json", "--timeout", (timeout - 10*time.Second).String())
 	if err != nil {
 		return s, err
 	}

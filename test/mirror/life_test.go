@@ -160,7 +160,7 @@ func TestTablesEqualTheExportThroughAClustersLife(t *testing.T) {
 
 	t.Log("the cluster is restored")
 	backups, restored := t.TempDir(), t.TempDir()
-	w.writ("backup", "create", "--to", backups, "--share", "100")
+	w.writ("backup", "create", "--unencrypted", "--to", backups, "--share", "100")
 	w.must(w.send(secured.Tenant, "order/lost/Order", "first", order(4)))
 	w.must(w.send(secured.Tenant, "order/stable1/Order", "second", order(5)))
 	w.must(w.send("late", "order/a/Remove", "second", "{}"))

@@ -29,7 +29,7 @@ func (w *world) expectOnce(status int, text string, flags ...string) {
 func TestRehearsalLeavesTheTablesOfARunningMirror(t *testing.T) {
 	w := newWorld(t, 1, twoKinds)
 	backups, restored := t.TempDir(), t.TempDir()
-	w.writ("backup", "create", "--to", backups, "--share", "100")
+	w.writ("backup", "create", "--unencrypted", "--to", backups, "--share", "100")
 	w.put("late", &testingv1.Order{})
 	w.startMirror("--kind", "order")
 	w.await("late", "SELECT id FROM mirror.order")

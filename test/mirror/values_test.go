@@ -64,28 +64,33 @@ func TestTokensValuesAndMistakes(t *testing.T) {
 	put("a", `'"\,{NULL} ü`, &testingv1.Order{AmountMinor: 2, Currency: `NULL"\$1`, Notes: []string{`\u0000`}})
 	put("a", "nul", &testingv1.Order{AmountMinor: 3, Currency: "\x00", Notes: []string{"\\\x00"}})
 	put("a", "plain", &testingv1.Order{AmountMinor: 100})
+	withProblems := func(flags ...string) {
+		if status, _, errs := w.try(append([]string{"mirror", "--once"}, flags...)...); status != 1 || !strings.Contains(errs, "_problems") {
+			t.Errorf("status %d: %s", status, errs)
+		}
+	}
 	for range 2 { // by following, and by copying
-		once()
+		withProblems("--url", w.db.URL)
 		w.expect(`'"\,{NULL} ü|2|NULL"\$1|\u0000|`+"\nnul|3|||\nplain||||mine",
 			"SELECT id, amount_minor, currency, notes->>0, remark FROM mirror.order WHERE tenant = 'a' ORDER BY 1")
 		w.expect("nul|currency is NULL: it|2\nplain|all fields are NULL:|2", "SELECT id, left(problem, 20), problems FROM mirror._problems JOIN mirror._status USING (kind) ORDER BY 1")
 		w.db.Query(t, "UPDATE mirror._cursors SET cursor = ''")
 	}
-	once()
+	withProblems("--url", w.db.URL)
 	put("a", "plain", &testingv1.Order{AmountMinor: 4})
-	once()
+	withProblems("--url", w.db.URL)
 	w.expect("nul|1", "SELECT id, problems FROM mirror._problems JOIN mirror._status USING (kind)")
 
 	for _, damage := range []string{"ALTER TABLE mirror.order DROP amount_minor", "DROP TABLE mirror.order"} {
 		w.db.Query(t, damage)
-		once()
+		withProblems("--url", w.db.URL)
 		w.expect("11", "SELECT sum(amount_minor) FROM mirror.order")
 	}
 
 	// The guide's role is enough, whatever the schema is called.
 	w.db.Query(t, `CREATE ROLE copier LOGIN PASSWORD 'p'; CREATE SCHEMA "a ""b" AUTHORIZATION copier; CREATE SCHEMA taken; CREATE TABLE taken.order (mine text)`)
 	copier := "postgres://copier:p@" + w.db.Addr + "/postgres?sslmode=disable"
-	w.writ("mirror", "--once", "--url", copier, "--schema", `a "b`)
+	withProblems("--url", copier, "--schema", `a "b`)
 	w.expect("5", `SELECT count(*) FROM "a ""b".order`)
 
 	for want, flags := range map[string][]string{

@@ -190,7 +190,7 @@ func (w *world) awaitExport(kind string, tenants ...string) {
 	w.Helper()
 	lines := []json.RawMessage{}
 	for _, tenant := range tenants {
-		for line := range strings.Lines(w.writ("export", "--states", "--kind", kind, "--tenant", tenant)) {
+		for line := range strings.Lines(w.writ("export", "--allow-empty", "--states", "--kind", kind, "--tenant", tenant)) {
 			lines = append(lines, json.RawMessage(line))
 		}
 	}

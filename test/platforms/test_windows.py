@@ -4,6 +4,7 @@ import json
 import re
 import socket
 import subprocess
+import time
 import unittest
 from pathlib import Path
 
@@ -127,14 +128,14 @@ class WindowsTest(unittest.TestCase):
         lines = [json.dumps({"kind": "account", "id": f"a{i}", "key": "k", "command": deposit}) for i in range(100)]
         (self.cwd / "deposits.jsonl").write_text("\r\n".join(lines))
         for _ in range(2):
-            self.cmd("writ submit --file deposits.jsonl --results results.jsonl")
+            self.cmd(f"writ submit --file deposits.jsonl --results results.jsonl --issued-at {time.strftime('%Y-%m-%dT%H:%M:%SZ', time.gmtime())}")
             self.assertEqual(len((self.cwd / "results.jsonl").read_text().splitlines()), len(lines))
 
         self.cmd("writ cluster split 0")
         self.cmd("writ cluster compact")
         self.assertLessEqual(max(file.stat().st_size for file in self.cwd.glob("data/**/*.db")), 256 << 20)
         self.cmd("writ backup key backup.key")
-        self.cmd("writ backup create --to backups")
+        self.cmd("writ backup create --unencrypted --to backups")
         self.cmd("writ backup verify --from backups")
         self.assertIn("a99", self.cmd("writ export --from backups --kind account"))
         self.assertNotIn("level=ERROR", self.dev.output())

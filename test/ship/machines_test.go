@@ -56,6 +56,6 @@ func TestMachines(t *testing.T) {
 	step("every key is remembered", l.repeatAll)
 	step("the cluster is healthy", func(t *testing.T) { run(t, "await no_problems; writ audit --deep") })
 	step("the backups go on", func(t *testing.T) {
-		run(t, "await_archive; on host1 writ backup verify --from /var/lib/writ-backup", "intact")
+		run(t, "await_archive; on host1 'cat >backup.key && writ backup verify --from /var/lib/writ-backup --key-file backup.key' <backup.key", "intact")
 	})
 }

@@ -103,9 +103,10 @@ func runUnits(t *testing.T, sh *shell, addr string) {
 	check(t, node.Signal(syscall.SIGHUP)) // a reload
 	sh.run(t, deposit+" --addr "+addr+":7400", "executed")
 
-	settings = sh.run(t, `sed "s/127.0.0.1/`+addr+`/; s,=/var/lib,=$HERE," root/etc/writ/backup.env`)
+	sh.run(t, `rm -f backup.key; "$PROGRAM" backup key backup.key >backup.pub`)
+	settings = sh.run(t, `sed "s/127.0.0.1/`+addr+`/; s,=/var/lib,=$HERE,; s,=/etc/writ/backup.pub,=$HERE/backup.pub," root/etc/writ/backup.env`)
 	sh.run(t, `"$PROGRAM" backup run --help`, regexp.MustCompile(`WRIT_\w+`).FindAllString(strings.ReplaceAll(settings, "TOKEN_FILE", "TOKEN"), -1)...)
 	options := regexp.MustCompile(`(?m)^BACKUP_OPTIONS=(.*)`).FindStringSubmatch(settings)[1]
 	start(settings, strings.Replace(sh.run(t, "sed -n s/^ExecStart=//p writ-backup.service"), "$BACKUP_OPTIONS", options, 1))
-	sh.run(t, awaitFile("writ-backup/*/backup.json")+`; "$PROGRAM" backup verify --from writ-backup`, "intact")
+	sh.run(t, awaitFile("writ-backup/*/backup.json")+`; "$PROGRAM" backup verify --from writ-backup --key-file backup.key`, "intact")
 }

@@ -165,7 +165,7 @@ func TestImportStopsIfItsTenantChanges(t *testing.T) {
 		noError(t, os.WriteFile(file, lines.Bytes(), 0o600))
 		defer time.AfterFunc(3*time.Second, c.removeShop).Stop()
 		var out bytes.Buffer
-		args := c.Credentials.Args("submit", "--file", file, "--rate", "2", "--addr", c.Addresses("n1").GRPC, "--token", *c.current.Load())
+		args := c.Credentials.Args("submit", "--file", file, "--issued-at", time.Now().Format(time.RFC3339Nano), "--rate", "2", "--addr", c.Addresses("n1").GRPC, "--token", *c.current.Load())
 		answer{cli.Run(t.Context(), args, &out, &out), out.String()}.has(t, exitcode.Refused, "--tenant acme", "--from")
 		if refused := strings.Count(out.String(), "DENIED"); refused > 2 {
 			t.Errorf("the import has gone on for %d lines", refused)

@@ -20,8 +20,8 @@ func testAssumedTenant(t *testing.T) {
 		"cancel --dry-run --entity account/alice --key k --command Deposit",
 		"entities show --entity account/alice", "entities list --kind account", "entities count --kind account --json",
 		"entities watch --kind account --existing --once", "entities commands --kind account", "explain --entity account/alice",
-		"explain --entity account/alice --key k", "export --kind account", "entities repair --entity account/alice --state {}",
-		"entities send --kind account --command Deposit --dry-run",
+		"explain --entity account/alice --key k", "export --kind account --allow-empty", "entities repair --entity account/alice --state {}",
+		"entities send --kind account --command Deposit --dry-run --allow-empty",
 	} {
 		if res := c.as("jobs", line); strings.Count(res.err, note) != 1 {
 			t.Errorf("%s finds nothing, and does not name its tenant once: %v", line, res)
@@ -46,28 +46,28 @@ func testAssumedTenant(t *testing.T) {
 	}
 }
 
-func TestStrictCoversTheTokensTenant(t *testing.T) {
-	const send = `entities send --kind account --command Deposit --data {"amount_minor":1,"currency":"EUR"}`
+func TestEmptyTenantIsAnError(t *testing.T) {
+	const send = `entities send --name bonus --kind account --command Deposit --data {"amount_minor":1,"currency":"EUR"}`
 	lines := []string{send, "entities rewrite --kind account", "export"}
 	virtual.Run(t, "with tokens", func(t *testing.T) {
 		c := newRoleCluster(t).start()
 		c.deposit("k", "alice")
 		for _, line := range lines {
-			c.as("jobs", line, "--strict").says(t, 1, `tenant "ops" has no entities`)
+			c.as("jobs", line).says(t, 1, `tenant "ops" has no entities`)
 		}
 		if res := c.as("view", "jobs list"); strings.Contains(res.out, "ops") {
 			t.Errorf("a refused job has started: %v", res)
 		}
 		for _, line := range lines {
-			c.as("jobs", line).says(t, 0, `warning: tenant "ops" has no entities`)
-			c.as("admin", line, "--strict").says(t, 0)
+			c.as("jobs", line, "--allow-empty").says(t, 0)
+			c.as("admin", line).says(t, 0)
 		}
-		c.as("jobs", send, "--strict", "--all-tenants").says(t, 0, "1 executed")
+		c.as("jobs", strings.Replace(send, "bonus", "all", 1), "--all-tenants").says(t, 0, "1 executed")
 	})
 	virtual.Run(t, "without tokens", func(t *testing.T) {
 		at := towards("--addr", startCluster(t, 3, ownKinds).Addresses("n1").GRPC)
 		for _, line := range lines {
-			args := append(strings.Fields(line), "--strict")
+			args := strings.Fields(line)
 			at(t, args...).says(t, 0, `assumed tenant "default"`)
 			at(t, append(args, "--token", "ignored")...).says(t, 0, `assumed tenant "default"`)
 		}
@@ -82,7 +82,7 @@ func TestResumeWarnsOfHeldSagasThatItMayNotList(t *testing.T) {
 		// In a cluster without sinks, no saga is held.
 		sink := strings.Replace(acceptingBank(t), `{"http": {`, `{"tenants": ["acme"], "http": {"unknown": "park", `, 1)
 		expectOutput(t, c.as("admin", "sinks set --yes -f", writeFile(t, c.dir, "sinks.json", sink)), 0, "")
-		expectOutput(t, c.as("backup", "backup create --to", backups), 0, "")
+		expectOutput(t, c.as("backup", "backup create --unencrypted --to", backups), 0, "")
 		c.kill()
 		c.dir = t.TempDir()
 		expectOutput(t, call(t, "backup", "restore", "--from", backups, "--id", "n1", "--dir", filepath.Join(c.dir, "n1")), 0, "")
@@ -100,7 +100,7 @@ func TestToolsSayWhatTheirTokenMadeThemSkip(t *testing.T) {
 		file := writeFile(t, t.TempDir(), "commands.jsonl",
 			`{"kind": "account", "id": "alice", "key": "1", "command": {"@type": "writ.account.v1.Transfer", "to": "bob", "amount_minor": 1, "currency": "EUR"}}
 {"kind": "account", "id": "bob", "key": "2", "command": {"@type": "writ.account.v1.Transfer", "to": "carol", "amount_minor": 1, "currency": "EUR"}}`)
-		c.as("app", "submit --file", file).says(t, 0, "without a check that those had arrived")
+		c.as("app", "submit "+issuedNow()+" --file", file).says(t, 0, "without a check that those had arrived")
 	})
 }
 

@@ -27,6 +27,7 @@ type backupFlags struct {
 	target         `embed:""`
 	To             string  `required:"" env:"WRIT_BACKUPS" placeholder:"PLACE" help:"Destination: a local directory, or s3://BUCKET/PREFIX. S3 uses the AWS credential chain: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, a profile or a role. Set AWS_REGION and, outside AWS, AWS_ENDPOINT_URL."`
 	KeyFile        *string `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"Encrypt with the first key in this file. The public key is sufficient."`
+	Unencrypted    bool    `env:"WRIT_BACKUP_UNENCRYPTED" help:"Back up without a key. Whoever can read the destination can then read the data of all tenants."`
 	Full           bool    `help:"Copy all shards, even those that are unchanged since an earlier backup."`
 	Share          uint32  `default:"10" help:"Percentage of one CPU that copying may use under full load. 100 turns this limit off."`
 	retentionFlags `embed:""`
@@ -41,8 +42,15 @@ func (c *backupFlags) with(ctx context.Context, std streams, cluster *adminclien
 	if c.KeyFile != nil {
 		place.KeyFile = *c.KeyFile
 		if place.KeyFile == "" { // an empty value probably comes from an unset shell variable
-			return usage("--key-file is empty: name a file, or leave it out for a backup that is not encrypted")
+			return usage("--key-file is empty: name a file")
 		}
+	}
+	switch {
+	case c.KeyFile == nil && !c.Unencrypted:
+		return usage(`a backup needs a key: create one with "writ backup key FILE" and give it with --key-file (WRIT_BACKUP_KEY_FILE), ` +
+			"or give --unencrypted (WRIT_BACKUP_UNENCRYPTED) if whoever can read the destination may read all data")
+	case c.KeyFile != nil && c.Unencrypted:
+		return usage("give either --key-file (WRIT_BACKUP_KEY_FILE) or --unencrypted")
 	}
 	if c.Share < 1 || c.Share > 100 {
 		return usage("--share is %d: it must be from 1 to 100", c.Share)

@@ -164,7 +164,7 @@ func testArchivedLogAndItsGaps(t *testing.T) {
 	for range 4 {
 		c.depositRound()
 	}
-	call(t, "backup", "run", "--to", place, "--addr", c.Addresses("n1").GRPC).says(t, 1, "history contradicts")
+	call(t, "backup", "run", "--unencrypted", "--to", place, "--addr", c.Addresses("n1").GRPC).says(t, 1, "history contradicts")
 	for at, n := range rounds {
 		call(t, "backup", "verify", "--from", place, "--at", at.Format(backup.TimeLayout), "--json").says(t, 0, fmt.Sprintf(`"keys": %d,`, n*splitAccounts))
 	}

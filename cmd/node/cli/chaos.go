@@ -128,7 +128,7 @@ func (c *chaosCommand) checkFlags(kinds definers) error {
 	case isBlank(c.Check):
 		return usage("--check is empty, so it would check nothing: give a shell command")
 	case slices.Contains([]string{".csv", ".tsv"}, strings.ToLower(filepath.Ext(c.File))):
-		return usage("--file takes one JSON object per line: to send a CSV file, give --load 'writ submit --file FILE --csv ...'")
+		return usage("--file takes one JSON object per line: to send a CSV file, give --load 'writ submit --file FILE --csv --issued-at TIME ...'")
 	case ownApp && c.Load == nil && c.File == "":
 		return usage("the built-in transfers would not test your application: give --load COMMAND or --file FILE, which sends its commands")
 	}

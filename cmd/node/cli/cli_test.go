@@ -120,6 +120,9 @@ func clusterAt(t *testing.T, addrs ...string) *adminclient.Cluster {
 	return c
 }
 
+// issuedNow returns the flag that dates a file of commands.
+func issuedNow() string { return "--issued-at=" + time.Now().Format(time.RFC3339Nano) }
+
 // withTokens has the node ask for one of these.
 func withTokens(t *testing.T, tokens string) func(*node.Config) {
 	t.Helper()
@@ -260,16 +263,16 @@ func TestMessagesThatTheProgramLacks(t *testing.T) {
 		noError(t, os.WriteFile(file, []byte(text), 0o600))
 	}
 	write(line("1", order, `"amount_minor":1`) + line("2", order, `"amount_minor":2`) + line("3", act, `"what":"emit","to_id":"x","text":"hello"`))
-	call("submit", "--file", file).says(t, 0, "executed 3, replayed 0")
-	call("submit", "--file", file).says(t, 0, "executed 0, replayed 3")
+	call("submit", issuedNow(), "--file", file).says(t, 0, "executed 3, replayed 0")
+	call("submit", issuedNow(), "--file", file).says(t, 0, "executed 0, replayed 3")
 	call("read", "--kind", "shop", "--id", "b").says(t, 0, `"amount_minor": "3"`)
 	write(line("4", "writ.testing.v1.Ordr", `"amount_minor":1`))
-	call("submit", "--file", file).says(t, exitcode.Refused, "line 1", `command "writ.testing.v1.Ordr" is not registered`, order, "nothing was sent")
+	call("submit", issuedNow(), "--file", file).says(t, exitcode.Refused, "line 1", `command "writ.testing.v1.Ordr" is not registered`, order, "nothing was sent")
 	call("lanes", "show", "shop/b", "nowhere/x", "--payloads").says(t, 0, `"text":"hello"`)
 
 	// An event of the largest size is shown, too.
 	write(line("5", act, fmt.Sprintf(`"what":"emit","to_id":"y","text":%q`, strings.Repeat("x", 4<<20-100))))
-	call("submit", "--file", file).says(t, 0, "executed 1")
+	call("submit", issuedNow(), "--file", file).says(t, 0, "executed 1")
 	if r := call("lanes", "show", "shop/b", "nowhere/y", "--payloads"); r.status != 0 || len(r.out) < 4<<20-100 {
 		t.Errorf("exit %d, %d bytes shown, %s", r.status, len(r.out), r.err)
 	}
@@ -472,7 +475,7 @@ func testExpired(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "commands.jsonl")
 	line := strings.Replace(lineOf("a", "late"), `"key"`, fmt.Sprintf(`"issued_at":%q,"key"`, issued), 1)
 	noError(t, os.WriteFile(file, []byte(line), 0o600))
-	r := call(t, "submit", "--file", file)
+	r := call(t, "submit", issuedNow(), "--file", file)
 	r.says(t, exitcode.Unknown, "EXPIRED", "1 were issued so long ago")
 	if strings.Contains(r.err, "run the same file again") || strings.Contains(r.err, "retry with the same key") {
 		t.Errorf("it sends a person in circles: %v", r)

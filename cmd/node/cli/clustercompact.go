@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -23,6 +24,8 @@ type clusterCompactCommand struct {
 	Shard       []uint32 `help:"Compact only these shards."`
 	Node        []string `help:"Compact only the replicas on these nodes."`
 	PurgeLog    bool     `help:"Then remove all applied entries from the Raft logs of these nodes, and the failures of user code from the memory of all nodes, so that no deleted data remains. The next backup copies all shards that have changed."`
+
+	undone []error // where deleted data may remain
 }
 
 type compactedReplica struct {
@@ -37,21 +40,26 @@ func (c *clusterCompactCommand) change(ctx context.Context, std streams, admin n
 	if err != nil {
 		return nil, err
 	}
-	former, err := c.formerHolders(ctx, std, replicas)
+	former, err := c.formerHolders(ctx, replicas)
 	if err != nil {
 		return nil, err
 	}
 	if err := c.purgeLogs(ctx, std, admin, slices.Concat(replicas, former)); err != nil {
 		return nil, err
 	}
-	return map[string][]compactedReplica{"replicas": replicas}, nil
+	return map[string][]compactedReplica{"replicas": replicas}, errors.Join(c.undone...)
+}
+
+// leave records where deleted data may remain. The other work continues, but the subcommand fails in the end.
+func (c *clusterCompactCommand) leave(format string, args ...any) {
+	c.undone = append(c.undone, fmt.Errorf(format, args...))
 }
 
 // eraseCallReasons removes the error texts of external systems from the sinks' ledgers, if --purge-log is
 // given. Versions up to 0.3.0 stored such texts there. Call it before the compaction, which then also removes
 // the erased bytes from the shard files.
 func (c *clusterCompactCommand) eraseCallReasons(
-	ctx context.Context, std streams, admin nodev1.AdminServiceClient, tree sharding.Tree, replicas []compactedReplica,
+	ctx context.Context, admin nodev1.AdminServiceClient, tree sharding.Tree, replicas []compactedReplica,
 ) error {
 	for i, r := range replicas {
 		if !c.PurgeLog || i > 0 && replicas[i-1].Shard == r.Shard {
@@ -67,7 +75,7 @@ func (c *clusterCompactCommand) eraseCallReasons(
 			return fmt.Errorf("nothing was compacted, because receivers' error texts could not be erased in shard %d: %w", r.Shard, err)
 		}
 		for _, name := range undefined {
-			fmt.Fprintf(std.err, "warning: error texts of the removed sink %s remain in shard %d: define the sink again, and repeat this\n", name, r.Shard)
+			c.leave("error texts of the removed sink %s remain in shard %d: define the sink again, and repeat this", name, r.Shard)
 		}
 	}
 	return nil
@@ -104,7 +112,7 @@ func (c *clusterCompactCommand) compact(
 		}
 		return planned, nil
 	}
-	if err := c.eraseCallReasons(ctx, std, admin, shardmap.Tree(s.GetMeta()), planned); err != nil {
+	if err := c.eraseCallReasons(ctx, admin, shardmap.Tree(s.GetMeta()), planned); err != nil {
 		return nil, err
 	}
 	progress := newTracker(std.err)
@@ -165,7 +173,7 @@ func copiedForSplits(s *nodev1.StatusResponse) (percent uint32) {
 
 // formerHolders returns an entry, with only its node, for each live node that has none of the replicas. Its log may
 // still hold the entries of shards that have moved away.
-func (c *clusterCompactCommand) formerHolders(ctx context.Context, std streams, replicas []compactedReplica) (list []compactedReplica, _ error) {
+func (c *clusterCompactCommand) formerHolders(ctx context.Context, replicas []compactedReplica) (list []compactedReplica, _ error) {
 	if !c.PurgeLog || len(c.Shard) > 0 {
 		return nil, nil
 	}
@@ -181,7 +189,7 @@ func (c *clusterCompactCommand) formerHolders(ctx context.Context, std streams, 
 		case slices.ContainsFunc(s.GetMembers(), func(m *nodev1.MemberStatus) bool { return m.GetName() == name && m.GetAlive() }):
 			list = append(list, compactedReplica{Node: name})
 		default:
-			fmt.Fprintf(std.err, "warning: node %s is down, and may still have the data of shards that it once held: repeat this when it is up, or delete its data directory\n", name)
+			c.leave("node %s is down, and may still have the data of shards that it once held: repeat this when it is up, or delete its data directory", name)
 		}
 	}
 	return list, nil
@@ -228,7 +236,7 @@ func (c *clusterCompactCommand) purgeLogs(ctx context.Context, std streams, admi
 	slices.Sort(uncleared)
 	for _, node := range slices.Compact(uncleared) {
 		if !purged[node] {
-			fmt.Fprintf(std.err, "warning: node %s may still have failures of user code in memory, unless it is stopped: repeat this, or restart it\n", node)
+			c.leave("node %s may still have failures of user code in memory, unless it is stopped: repeat this, or restart it", node)
 		}
 	}
 	return nil

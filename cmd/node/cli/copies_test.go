@@ -306,7 +306,7 @@ func TestHealthyClustersListNoCopiesOrSeeds(t *testing.T) {
 		},
 		"a restore": func(l *lab, n []*labMachine) {
 			place := l.t.TempDir()
-			l.writ(n[0], "backup", "create", "--to", place)
+			l.writ(n[0], "backup", "create", "--unencrypted", "--to", place)
 			l.deposit(n[0], 4)
 			l.kill(n...)
 			n[0].dir, _ = restoreBackup(l.t, place)
@@ -316,10 +316,10 @@ func TestHealthyClustersListNoCopiesOrSeeds(t *testing.T) {
 		},
 		"a customer's erasure": func(l *lab, n []*labMachine) {
 			place := l.t.TempDir()
-			l.writ(n[0], "backup", "create", "--to", place)
+			l.writ(n[0], "backup", "create", "--unencrypted", "--to", place)
 			l.deposit(n[0], 8)
 			l.writ(n[0], "cluster", "compact", "--purge-log")
-			if res := l.writ(n[0], "backup", "create", "--to", place, "--keep", "1"); !strings.Contains(res.out, "removed") || strings.Contains(res.err, "warning") {
+			if res := l.writ(n[0], "backup", "create", "--unencrypted", "--to", place, "--keep", "1"); !strings.Contains(res.out, "removed") || strings.Contains(res.err, "warning") {
 				l.t.Error(res)
 			}
 		},
@@ -566,7 +566,7 @@ func TestBackupLocationHoldsOneHistory(t *testing.T) {
 	} {
 		virtual.Run(t, name, func(t *testing.T) {
 			l, n := newLab(t, 1)
-			create := []string{"backup", "create", "--to", t.TempDir(), "--full", "--keep"}
+			create := []string{"backup", "create", "--unencrypted", "--to", t.TempDir(), "--full", "--keep"}
 			l.writ(n[0], append(create, "2")...)
 			staging := l.snapshot(n[0])
 			staging.seeds = nil
@@ -587,11 +587,11 @@ func TestBackupLocationHoldsOneHistory(t *testing.T) {
 		l, n := newLab(t, 1)
 		staging, place := l.snapshot(n[0]), t.TempDir()
 		staging.seeds = nil
-		l.writ(n[0], "backup", "create", "--to", place)
+		l.writ(n[0], "backup", "create", "--unencrypted", "--to", place)
 		l.writ(n[0], "cluster", "split", "--to", "4")
-		l.writ(n[0], "backup", "create", "--to", place, "--keep", "1").says(t, 0, "removed")
+		l.writ(n[0], "backup", "create", "--unencrypted", "--to", place, "--keep", "1").says(t, 0, "removed")
 		l.serve(staging)
-		call(t, "backup", "run", "--to", place, "--addr", staging.address(0)).says(t, 1, "has never had", "Either this cluster or", "a new location")
+		call(t, "backup", "run", "--unencrypted", "--to", place, "--addr", staging.address(0)).says(t, 1, "has never had", "Either this cluster or", "a new location")
 	})
 	// The cluster has a note only of its latest backup.
 	virtual.Run(t, "two locations", func(t *testing.T) {
@@ -599,7 +599,7 @@ func TestBackupLocationHoldsOneHistory(t *testing.T) {
 		places := []string{t.TempDir(), t.TempDir()}
 		for round := range 4 {
 			l.deposit(n[0], 1)
-			if res := l.writ(n[0], "backup", "create", "--to", places[round%2], "--keep", "1"); strings.Contains(res.err, "warning") {
+			if res := l.writ(n[0], "backup", "create", "--unencrypted", "--to", places[round%2], "--keep", "1"); strings.Contains(res.err, "warning") {
 				t.Error(res)
 			}
 		}

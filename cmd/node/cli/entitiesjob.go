@@ -12,15 +12,15 @@ import (
 
 // jobFlags are the flags of the subcommands that start a batch job.
 type jobFlags struct {
-	tenantTarget `embed:""`
-	strictTenant `embed:""`
+	tenantTarget    `embed:""`
+	emptyTenantFlag `embed:""`
 
 	Kind        string  `required:"" help:"Kind of the entities, e.g. account."`
 	AllTenants  bool    `help:"Cover the entities of every tenant. The job itself belongs to --tenant."`
 	Prefix      *string `help:"Only entities whose ID starts with this prefix."`
 	Index       *string `and:"index" help:"With --value: only entities that have that value in this index."`
 	Value       *string `and:"index" help:"The value in --index."`
-	Name        *string `help:"Name of the job. Repeating the command with the same name follows the existing job instead of starting another. Default: a random name."`
+	Name        *string `help:"Name of the job. Repeating the command with the same name follows the existing job instead of starting another. Required to send commands. A rewrite or a dry run gets a random one."`
 	Rate        uint32  `help:"Maximum number of entities per second. Retries count too. Default: the job yields to clients while the cluster is busy, and has no limit otherwise."`
 	changeFlags `embed:"" set:"dryRun=Run the handlers or conversions and report their outcomes, but store nothing."`
 	Detach      bool `help:"Return at once instead of following the job."`
@@ -47,14 +47,14 @@ func (f *jobFlags) start(ctx context.Context, std streams, spec *nodev1.JobSpec)
 		return *flag
 	}
 	if !f.AllTenants {
-		if err := f.checkTenant(ctx, std, cluster, f.Kind); err != nil {
+		if err := f.checkTenant(ctx, cluster, f.Kind); err != nil {
 			return nil, err
 		}
 	}
 	spec.Tenant, spec.AllTenants, spec.Kind, spec.DryRun = cluster.Tenant, f.AllTenants, f.Kind, f.DryRun
 	spec.Prefix, spec.Index, spec.Value = text(f.Prefix), text(f.Index), text(f.Value)
 	spec.Name = or(text(f.Name), "job-"+strings.ToLower(rand.Text()[:10]))
-	fmt.Fprintf(std.err, "starting job %s; to repeat this command without starting another, give --name %[1]s\n", shellWord(spec.GetName()))
+	fmt.Fprintf(std.err, "starting job %s\n", shellWord(spec.GetName()))
 	jobs := cluster.Jobs()
 	job, err := jobs.Start(ctx, &nodev1.StartJobRequest{Spec: spec, Rate: f.Rate, GeneratedName: text(f.Name) == ""})
 	if err != nil {
@@ -78,6 +78,9 @@ type entitiesSendCommand struct {
 }
 
 func (c *entitiesSendCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+	if c.Name == nil && !c.DryRun {
+		return nil, usage("--name is missing: name the job after its purpose, such as bonus-may, so that repeating this command does not send everything again")
+	}
 	if strings.TrimSpace(c.Data) == "" {
 		return nil, usage("--data is empty: give the command's fields, or '{}' for none")
 	}

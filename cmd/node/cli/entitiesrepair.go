@@ -84,7 +84,7 @@ func (c *entitiesRepairCommand) change(ctx context.Context, std streams, admin n
 			return nil, err
 		}
 	} else if !c.Delete {
-		kinds, schemas, err := currentKinds(ctx, std.err, cluster)
+		kinds, schemas, _, err := currentKinds(ctx, std.err, cluster)
 		if err != nil {
 			return nil, err
 		}

@@ -84,7 +84,7 @@ func testEraseACustomer(t *testing.T) {
 		at(t, "submit", "--kind", "customer", "--id", id, "--key", "k", "--command", "writ.testing.v1.Told", "--json", `{"text": "`+text+`"}`).says(t, 0)
 	}
 	backups := filepath.Join(dir, "backups")
-	at(t, "backup", "create", "--to", backups).says(t, 0)
+	at(t, "backup", "create", "--unencrypted", "--to", backups).says(t, 0)
 	awaitSuccess(t, func() error { // one follower may receive the entry later
 		found := filesWith(t, dir, erased)
 		for _, place := range []string{"/n1/log/", "/n2/log/", "/n3/log/", "/shards/", "/backups/"} {
@@ -104,7 +104,7 @@ func testEraseACustomer(t *testing.T) {
 		return res.status == 0 && !strings.Contains(res.out, "COMMAND")
 	})
 	at(t, "cluster", "compact", "--purge-log").says(t, 0, "log of n3: purged")
-	at(t, "backup", "create", "--to", backups, "--keep", "1").says(t, 0, "2 of 2 shards copied")
+	at(t, "backup", "create", "--unencrypted", "--to", backups, "--keep", "1").says(t, 0, "2 of 2 shards copied")
 
 	if found := filesWith(t, dir, erased); len(found) > 0 {
 		t.Errorf("the customer's text is still in %q", found)

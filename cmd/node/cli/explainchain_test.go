@@ -148,7 +148,7 @@ func testExplainFollowsOnlyItsOwnEffects(t *testing.T) {
 		fmt.Fprintf(&others, `{"kind": "cart", "id": "a%d", "key": "k", "command": {"@type": "writ.testing.v1.Act"}}`+"\n", i)
 	}
 	r.vendor.statuses.Store("charge/a98", http.StatusTooManyRequests)
-	r.writ(0, "submit --file "+r.file(others.String()))
+	r.writ(0, "submit "+issuedNow()+" --file "+r.file(others.String()))
 	buy := func(id, what string) {
 		r.vendor.statuses.Store("charge/"+id, http.StatusTooManyRequests)
 		r.cli(t, strings.Fields(fmt.Sprintf(`submit --entity cart/%s --key k --command Act --timeout 1s --data {"what":%q}`, id, what))...)

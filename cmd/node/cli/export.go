@@ -8,8 +8,10 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"writ/internal/base/util/plural"
@@ -24,8 +26,8 @@ import (
 
 // exportCommand writes states, tables and journals as JSON lines.
 type exportCommand struct {
-	tenantTarget `embed:""`
-	strictTenant `embed:""`
+	tenantTarget    `embed:""`
+	emptyTenantFlag `embed:""`
 
 	Kind     []string      `help:"Export only these kinds. Default: all kinds."`
 	States   bool          `help:"Export states. Without --states, --tables and --journals, all three are exported."`
@@ -65,8 +67,9 @@ func (c *exportCommand) Run(ctx context.Context, std streams, cluster *adminclie
 	w := export.NewWriter(std.out)
 	progress := newTracker(std.err)
 	w.Progress = func(done, total int) { progress.set("exporting entities", float64(done), total) }
+	var gaps []string
 	if c.From == nil {
-		err = c.fromCluster(ctx, std, cluster, sel, w)
+		gaps, err = c.fromCluster(ctx, std, cluster, sel, w)
 	} else {
 		err = c.fromBackup(ctx, std, kinds, sel, w)
 	}
@@ -86,79 +89,94 @@ func (c *exportCommand) Run(ctx context.Context, std streams, cluster *adminclie
 			count(int(w.Unnamed[name]), "message"), oneLine(name))
 	}
 	for _, kind := range slices.Sorted(maps.Keys(w.Unserved)) {
-		fmt.Fprintf(std.err, "WARNING: left out %s of read model %s, for which no revision was serving yet\n",
-			plural.Of(w.Unserved[kind], "entity", "entities"), oneLine(kind))
+		gaps = append(gaps, fmt.Sprintf("left out %s of read model %s, for which no revision was serving yet",
+			plural.Of(w.Unserved[kind], "entity", "entities"), oneLine(kind)))
 	}
 	fmt.Fprintf(std.err, "exported %s, %s and %s\n", count(int(w.States), "state"),
 		plural.Of(w.TableEntries, "table entry", "table entries"), plural.Of(w.JournalEntries, "journal entry", "journal entries"))
 	if c.From == nil && w.States+w.TableEntries+w.JournalEntries == 0 {
 		c.noteAssumedTenant(ctx, cluster.Tenant)
 	}
+	if len(gaps) > 0 {
+		return fmt.Errorf("the export is incomplete: %s. To leave kinds out on purpose, name the others with --kind", strings.Join(gaps, "; "))
+	}
 	return nil
 }
 
-func (c *exportCommand) fromCluster(ctx context.Context, std streams, cluster *adminclient.Cluster, sel export.Selection, w *export.Writer) error {
-	kinds, schemas, err := currentKinds(ctx, std.err, cluster)
+// fromCluster exports what the cluster serves, and describes the selected kinds that may be missing.
+func (c *exportCommand) fromCluster(ctx context.Context, std streams, cluster *adminclient.Cluster, sel export.Selection, w *export.Writer) (gaps []string, _ error) {
+	kinds, schemas, confirmed, err := currentKinds(ctx, std.err, cluster)
 	if err != nil {
-		return err
+		return nil, err
+	}
+	if !confirmed && len(sel.Kinds) == 0 {
+		gaps = append(gaps, "kinds may be missing")
 	}
 	if sel.Tenant == "" {
 		id, err := askSecurity(ctx, cluster, &nodev1.WhoAmIRequest{}, nodev1.SecurityServiceClient.WhoAmI)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		sel.Tenant = id.GetTenant()
 	}
 	cl, err := cluster.Client()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	cluster.Answered()
-	if err := c.checkTenant(ctx, std, cluster, slices.Sorted(maps.Keys(kinds))...); err != nil {
-		return err
+	for _, kind := range removedKinds(std.err, schemas.History(), sel) {
+		// A token that may not count has to assume that entities remain.
+		res, err := nodev1.NewTenantServiceClient(cluster.Conn(adminclient.HasShards)).CountStored(ctx, &nodev1.CountStoredRequest{Kind: kind})
+		if err != nil || proto.Size(res.GetKinds()[kind]) > 0 {
+			gaps = append(gaps, fmt.Sprintf("kind %s was removed, so only an export of a backup with --from has what it still stores", oneLine(kind)))
+		}
+	}
+	if err := c.checkTenant(ctx, cluster, slices.Sorted(maps.Keys(kinds))...); err != nil && len(gaps) == 0 {
+		return nil, err
 	}
 	w.Types = func(kind string) stored.Types { return schemas.Of(kind).Stored() }
-	warnOfRemoved(std.err, schemas.History(), sel)
-	return export.FromCluster(ctx, export.Cluster{Client: cl, Schemas: kinds, Timeout: c.Timeout}, sel, w)
+	return gaps, export.FromCluster(ctx, export.Cluster{Client: cl, Schemas: kinds, Timeout: c.Timeout}, sel, w)
 }
 
 // currentKinds returns the cluster's kinds and their types, from a node that knows all deploys. Without such a node it
-// only warns, because shards can serve while the meta group has no leader.
-func currentKinds(ctx context.Context, warnings io.Writer, cluster *adminclient.Cluster) (map[string]*nodev1.KindSchema, *adminclient.Schemas, error) {
+// warns and asks any node, because shards can serve while the meta group has no leader.
+func currentKinds(ctx context.Context, warnings io.Writer, cluster *adminclient.Cluster) (_ map[string]*nodev1.KindSchema, _ *adminclient.Schemas, confirmed bool, _ error) {
 	req := &nodev1.StatusRequest{Schemas: true}
 	answering := cluster.Conn(adminclient.AnswersStatus)
 	status, err := nodev1.NewAdminServiceClient(answering).Status(ctx, req)
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, false, err
 	}
 	conn := answering.WithProbe(adminclient.KnowsDeploys)
 	if err := conn.Connect(ctx); err != nil {
 		fmt.Fprintf(warnings, "WARNING: kinds may be missing, because no node has confirmed that it knows all deployed apps: %s\n", oneLine(err.Error()))
-		return status.GetSchemas(), answering.Schemas(ctx), nil
+		return status.GetSchemas(), answering.Schemas(ctx), false, nil
 	}
 	status, err = nodev1.NewAdminServiceClient(conn).Status(ctx, req)
-	return status.GetSchemas(), conn.Schemas(ctx), err
+	return status.GetSchemas(), conn.Schemas(ctx), true, err
 }
 
-// warnOfRemoved names the removed kinds and journals, which nodes keep but cannot read.
-func warnOfRemoved(to io.Writer, h *schema.History, sel export.Selection) {
-	var removed []string
+// removedKinds returns the selected kinds that were removed, and warns of removed journals. Nodes keep both, but cannot
+// read them.
+func removedKinds(warnings io.Writer, h *schema.History, sel export.Selection) (kinds []string) {
+	var journals []string
 	for _, program := range h.Stored().GetPrograms() {
 		for name, kind := range program.GetKinds() {
 			switch {
 			case !sel.HasKind(name):
 			case kind.GetRemoved():
-				removed = append(removed, "kind "+name)
+				kinds = append(kinds, name)
 			case sel.Journals:
 				for journal := range kind.GetFormerJournals() {
-					removed = append(removed, "journal "+journal+" of kind "+name)
+					journals = append(journals, journal+" of kind "+name)
 				}
 			}
 		}
 	}
-	for _, what := range slices.Sorted(slices.Values(removed)) {
-		fmt.Fprintf(to, "WARNING: %s was removed, and is left out: to get what it still stores, export a backup with --from\n", oneLine(what))
+	for _, what := range slices.Sorted(slices.Values(journals)) {
+		fmt.Fprintf(warnings, "WARNING: journal %s was removed, and is left out: to get what it still stores, export a backup with --from\n", oneLine(what))
 	}
+	return slices.Compact(slices.Sorted(slices.Values(kinds)))
 }
 
 // fromBackup exports a backup with its own schemas. This binary's stand in for those that it lacks.

@@ -119,8 +119,8 @@ func testDataOutlivesItsSchema(t *testing.T) {
 		expectOutput(t, submit("a", "k", "writ.testing.v1.Order", `{"former_name":"EUR"}`), 0, "replayed")
 		expectOutput(t, submit("a", "new", "writ.testing.v1.Order", `{"former_name":"EUR"}`), 4, "former_name")
 		const line = `{"kind":"purse","id":"a","key":"%s","command":{"@type":"writ.testing.v1.Order","former_name":"EUR"}}`
-		expectOutput(t, writ(t, "submit", "--file", file("again", fmt.Sprintf(line, "k"))), 0, "replayed 1")
-		expectOutput(t, writ(t, "submit", "--file", file("new", fmt.Sprintf(line, "new"))), 4, "nothing was sent")
+		expectOutput(t, writ(t, "submit", issuedNow(), "--file", file("again", fmt.Sprintf(line, "k"))), 0, "replayed 1")
+		expectOutput(t, writ(t, "submit", issuedNow(), "--file", file("new", fmt.Sprintf(line, "new"))), 4, "nothing was sent")
 	}
 	expectOutput(t, writ(t, "deploy", "--file", withoutCurrency(t, app), "--min-workers", "0", "--wait", "1m"), 0, "is at version")
 	retry("after a rollback")
@@ -133,17 +133,17 @@ func testDataOutlivesItsSchema(t *testing.T) {
 	if strings.Count(exported.out, "currency") != 1 {
 		t.Errorf("the removed field appears where it is not set: %v", exported)
 	}
-	expectOutput(t, writ(t, "export", "--tenant", "acme"), 0, `warning: tenant "acme" has no entities`)
-	expectOutput(t, writ(t, "export", "--tenant", "acme", "--strict"), 1, `tenant "acme" has no entities`)
+	expectOutput(t, writ(t, "export", "--tenant", "acme", "--allow-empty"), 0, "exported 0 states")
+	expectOutput(t, writ(t, "export", "--tenant", "acme"), 1, `tenant "acme" has no entities`)
 	expectOutput(t, writ(t, "entities", "repair", "--kind", "purse", "--id", "a", "--state-file", file("state", "\ufeff"+`{"amount_minor":5}`)), 0,
 		"- state {\"currency\":\"EUR\"}\n+ state {}\n  this clears currency\n")
 
 	expectOutput(t, writ(t, "apps", "remove", "purses", "--yes"), 0, "")
 	retry("after the app's removal")
-	expectOutput(t, writ(t, "export"), 0, "WARNING: kind purse was removed")
-	expectOutput(t, writ(t, "tenants", "remove", "default", "--yes"), 0, "tenant default keeps 2 entities that cannot be deleted: 2 of kind purse")
-	expectOutput(t, writ(t, "tenants", "remove", "default", "--yes", "--strict"), 1, "keeps 2 entities")
+	expectOutput(t, writ(t, "export"), 1, "incomplete: kind purse was removed")
+	expectOutput(t, writ(t, "tenants", "remove", "default"), 0, "tenant default keeps 2 entities that cannot be deleted: 2 of kind purse")
+	expectOutput(t, writ(t, "tenants", "remove", "default", "--yes"), 1, "keeps 2 entities")
 	archive := filepath.Join(dir, "backups")
-	expectOutput(t, writ(t, "backup", "create", "--to", archive, "--share", "100"), 0, "")
+	expectOutput(t, writ(t, "backup", "create", "--unencrypted", "--to", archive, "--share", "100"), 0, "")
 	expectOutput(t, call(t, "export", "--from", archive), 0, `"currency":"EUR"`)
 }

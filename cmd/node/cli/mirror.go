@@ -82,10 +82,10 @@ func (c *mirrorCommand) Run(ctx context.Context, std streams, cluster *adminclie
 		return err
 	}
 	tables, problems := m.Totals()
-	if problems > 0 {
-		fmt.Fprintf(std.err, "WARNING: PostgreSQL lacks values of %s: see the table %s._problems\n", plural.Of(problems, "entity", "entities"), oneLine(c.Schema))
-	}
 	_, err = fmt.Fprintf(std.out, "mirrored %s into the schema %s\n", count(tables, "kind"), oneLine(c.Schema))
+	if problems > 0 {
+		return fmt.Errorf("PostgreSQL lacks values of %s: see the table %s._problems", plural.Of(problems, "entity", "entities"), oneLine(c.Schema))
+	}
 	return err
 }
 

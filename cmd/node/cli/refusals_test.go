@@ -143,5 +143,5 @@ func refusalsOnTheCommandLine(t *testing.T, call caller) {
 	}
 	file := filepath.Join(t.TempDir(), "commands")
 	noError(t, os.WriteFile(file, lines, 0o600))
-	call(t, "submit", "--file", file, "--timeout", "8s").says(t, exitcode.NotExecuted, `key "0": NOT_YET`, `key "1": HELD`, `free="3"`, `key "3": INVALID`, "executed 1,")
+	call(t, "submit", issuedNow(), "--file", file, "--timeout", "8s").says(t, exitcode.NotExecuted, `key "0": NOT_YET`, `key "1": HELD`, `free="3"`, `key "3": INVALID`, "executed 1,")
 }

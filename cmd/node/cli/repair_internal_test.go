@@ -106,7 +106,7 @@ func testRepairAndPrivateImport(t *testing.T) {
 
 	other.want(true, tillOrder("k1", "EUR", 5))
 	backups := filepath.Join(dir, "backups")
-	admin.want(true, "backup create --to "+backups)
+	admin.want(true, "backup create --unencrypted --to "+backups)
 	other.want(true, tillOrder("k2", "EUR", 1))
 	other.want(true, tillOrder("k3", "USD", 1))
 	version := func(out string) string { return strings.Fields(out[strings.Index(out, "--if-version "):])[1] }
@@ -142,13 +142,13 @@ func testRepairAndPrivateImport(t *testing.T) {
 	admin.want(true, "audit", "OK")
 	admin.want(true, "security log", "fixer", "RepairEntity", "backup "+id)
 
-	file := "submit --file " + write("touch.jsonl", `{"kind": "till", "id": "p", "key": "i", "command": {"@type": "writ.testing.v1.Touch"}}`+"\n")
+	file := "submit " + issuedNow() + " --file " + write("touch.jsonl", `{"kind": "till", "id": "p", "key": "i", "command": {"@type": "writ.testing.v1.Touch"}}`+"\n")
 	other.want(false, file, "private")
 	admin.want(false, file, "private")
 	other.want(false, file+" --private", `"repair"`)
 	fixer.want(true, file+" --private", "executed 1")
 	fixer.want(true, file+" --private", "replayed 1")
-	fixer.want(true, "submit --private --csv --kind till --command Touch --key j --id-column id --file "+write("touch.csv", "id\nq\n"), "executed 1")
+	fixer.want(true, "submit "+issuedNow()+" --private --csv --kind till --command Touch --key j --id-column id --file "+write("touch.csv", "id\nq\n"), "executed 1")
 }
 
 func TestNodeRefusesToMisread(t *testing.T) { virtual.Test(t, testNodeRefusesToMisread) }

@@ -77,7 +77,7 @@ func (o operated) define(class, text string) {
 func (o operated) backUp(to string, flags ...string) (id string) {
 	o.t.Helper()
 	var made struct{ ID string }
-	noError(o.t, json.Unmarshal([]byte(o.writ(append([]string{"backup", "create", "--to", to, "--share", "100", "--json"}, flags...)...).out), &made))
+	noError(o.t, json.Unmarshal([]byte(o.writ(append([]string{"backup", "create", "--unencrypted", "--to", to, "--share", "100", "--json"}, flags...)...).out), &made))
 	return made.ID
 }
 
@@ -178,9 +178,9 @@ func testOldClusterIsFenced(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "commands")
 	const line = `{"kind":"account","id":"x","key":"%s","command":{"@type":"writ.account.v1.Deposit","%[1]s":1}}`
 	noError(t, os.WriteFile(file, fmt.Appendf(nil, line, "amount_minor"), 0o600))
-	awaitText(t, func() string { return r.writ("submit", "--file", file, "--check").out }, "would execute 1,")
+	awaitText(t, func() string { return r.writ("submit", issuedNow(), "--file", file, "--check").out }, "would execute 1,")
 	noError(t, os.WriteFile(file, fmt.Appendf(nil, line, "misspelled"), 0o600))
-	call(t, "submit", "--file", file, "--addr", r.Addresses("n1").GRPC).says(t, 4, "nothing was sent")
+	call(t, "submit", issuedNow(), "--file", file, "--addr", r.Addresses("n1").GRPC).says(t, 4, "nothing was sent")
 
 	// The client fails over if a connection is slow to open, so it can reach only the old cluster at first.
 	var reachesNew atomic.Bool
@@ -286,7 +286,7 @@ func TestBackupOfLanesThatDisagree(t *testing.T) { virtual.Test(t, testBackupOfL
 
 func testBackupOfLanesThatDisagree(t *testing.T) {
 	first, archive := t.TempDir(), t.TempDir()
-	if res := operate(t, 1, account.Kinds).writ("backup", "create", "--to", first); strings.Contains(res.err, "lanes") {
+	if res := operate(t, 1, account.Kinds).writ("backup", "create", "--unencrypted", "--to", first); strings.Contains(res.err, "lanes") {
 		t.Errorf("a warning without a reason: %s", res.err)
 	}
 	dir, _ := restoreBackup(t, first)
@@ -299,7 +299,7 @@ func testBackupOfLanesThatDisagree(t *testing.T) {
 
 	c := operate(t, 1, account.Kinds, on(dir), func(cfg *node.Config) { cfg.AuditInterval = time.Second })
 	awaitText(t, func() string { return getPage(t, c.Addresses("n1").HTTP+"/metrics") }, `writ_guarantee_precondition_met{precondition="lanes_agree"} 0`)
-	if res := c.writ("backup", "create", "--to", archive); !strings.Contains(res.err, "WARNING: the ends of some lanes disagree") {
+	if res := c.writ("backup", "create", "--unencrypted", "--to", archive); !strings.Contains(res.err, "WARNING: the ends of some lanes disagree") {
 		t.Fatalf("no warning: %v", res)
 	}
 	call(t, "backup", "restore", "--from", archive, "--id", "n1", "--dir", t.TempDir()).says(t, 1, "the ends of 1 lanes disagree", "add --force")

@@ -204,7 +204,7 @@ func TestSagasArePaged(t *testing.T) {
 		for i := range 1100 {
 			fmt.Fprintf(&lines, `{"kind": "order", "id": "%d", "key": "%d", "command": {"@type": "writ.testing.v1.Act", "to_id": "tea"}}`+"\n", i%4, i)
 		}
-		r.writ(0, "submit --file "+r.file(lines.String()))
+		r.writ(0, "submit "+issuedNow()+" --file "+r.file(lines.String()))
 		if got := r.cli(t, "sagas", "list", "--json", "--limit", "0").out; strings.Count(got, "\n") != 1100 {
 			t.Errorf("%d of 1100 sagas are listed", strings.Count(got, "\n"))
 		}
@@ -456,7 +456,7 @@ func TestNoOperatorActionStrandsASaga(t *testing.T) {
 			r.writ(0, "entities rewrite --kind order")
 			r.writ(0, `entities send --kind order --command Act --data {"to_id":"o"} --dry-run`)
 			r.writ(0, "entities send --kind order --command Touch --dry-run")
-			r.writ(0, "entities send --kind order --command Renew")
+			r.writ(0, "entities send --name renewal --kind order --command Renew")
 			r.writ(0, "sagas count --json", `"state":"waiting","step":"ship","count":1`)
 		},
 		"delete a destination that owes its reply": func(r *sagaRig) {

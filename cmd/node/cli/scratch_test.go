@@ -34,7 +34,7 @@ func TestInterruptedExportLeavesNoFiles(t *testing.T) {
 	}
 	file := filepath.Join(t.TempDir(), "accounts.csv")
 	noError(t, os.WriteFile(file, rows.Bytes(), 0o600))
-	c.writ("submit", "--file", file, "--csv", "--kind", "account", "--command", "Deposit", "--key", "k", "--data", `{"amount_minor": 1, "currency": "EUR"}`)
+	c.writ("submit", issuedNow(), "--file", file, "--csv", "--kind", "account", "--command", "Deposit", "--key", "k", "--data", `{"amount_minor": 1, "currency": "EUR"}`)
 	c.backUp(archive)
 	for _, ending := range []syscall.Signal{syscall.SIGPIPE, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGTERM} {
 		// Fill the pipe, so that the export blocks as it does in front of a pager.

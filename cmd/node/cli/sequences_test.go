@@ -404,7 +404,7 @@ func (s *sequence) backUp() (restore func()) {
 	s.mu.Lock()
 	archive, saved, b := s.t.TempDir(), s.clone(), s.current
 	s.mu.Unlock()
-	s.writ(nil, "backup", "create", "--to", archive, "--share", "100")
+	s.writ(nil, "backup", "create", "--unencrypted", "--to", archive, "--share", "100")
 	return func() {
 		s.t.Log("restore")
 		s.stopWorker()

@@ -126,7 +126,7 @@ func (r *callRig) buy(prefix string, n, deadline int) {
 	for i := range n {
 		fmt.Fprintf(&lines, `{"kind": %q, "id": "%s%d", "key": "k", "command": {"@type": "writ.account.v1.Deposit", "amount_minor": %d}}`+"\n", kind, prefix, i, deadline)
 	}
-	r.writ("submit --file "+r.file(lines.String()), "exit 0")
+	r.writ("submit "+issuedNow()+" --file "+r.file(lines.String()), "exit 0")
 }
 
 // await waits for a condition, which runs with the lock held. The limit is in virtual time.

@@ -31,7 +31,7 @@ type submitCommand struct {
 	Key        string        `help:"Idempotency key. Retry with the same one; a new key is a new command."`
 	Command    string        `placeholder:"TYPE" help:"Name of the command's message, e.g. Deposit or writ.account.v1.Deposit."`
 	Data       *string       `placeholder:"{...}" help:"The command's fields as JSON, e.g. --data '{\"amount_minor\":5}'."`
-	Issued     issuedAt      `name:"issued-at" placeholder:"RFC3339" help:"When the command was first sent; give it on a retry. If the key may have been forgotten since then, the command fails with EXPIRED instead of running again. Default: now."`
+	Issued     issuedAt      `name:"issued-at" placeholder:"RFC3339" help:"When the command was first sent; give it on a retry. If the key may have been forgotten since then, the command fails with EXPIRED instead of running again. Default: now. With --file, it is required for the lines that have no \"issued_at\"."`
 	JSON       jsonFlag      `name:"json" placeholder:"[{...}]" help:"With a value: the command's fields, e.g. --json '{\"amount_minor\":5}'. Without a value: print the result, even a rejection, as one JSON object. Give the flag twice to do both."`
 	Timeout    time.Duration `default:"60s" help:"How long to retry each command."`
 
@@ -89,6 +89,11 @@ func (c *submitCommand) runOne(ctx context.Context, std streams, cl *client.Clie
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
+	if err := bulk.CheckID(c.ID); err != nil {
+		if used, _ := bulk.KeyUsed(ctx, cl, c.Kind, c.ID, c.Key, command, time.Time(c.Issued)); !used { // a retry gets its first outcome
+			return usage("--id: %w", err)
+		}
+	}
 	out, err := bulk.Submit(ctx, cl, c.Kind, c.ID, c.Key, command, time.Time(c.Issued))
 	if r, ok := errors.AsType[*client.RejectedError](err); ok {
 		err = adminclient.WithText(r, rejectedText(r))
@@ -210,7 +215,7 @@ func (c *submitCommand) command(types *adminclient.Types, std streams) (*anypb.A
 			return nil, usage("--json has no value, so %s would be sent without fields: check for an empty shell variable, or add --json '{}' if that is intended", c.Command)
 		}
 	}
-	for _, warning := range bulk.Warnings(c.ID, c.Key, fields) {
+	for _, warning := range bulk.Warnings(c.Key, fields) {
 		fmt.Fprintf(std.err, "warning: %s\n", warning)
 	}
 	return command, nil

@@ -26,6 +26,7 @@ type csvFlags struct {
 	TimeZone   string   `placeholder:"ZONE" help:"With --csv: the time zone of dates and times that have none, e.g. UTC or Europe/Berlin."`
 
 	DecimalSeparator string `placeholder:"SIGN" help:"With --csv: \".\" or \",\". The other sign separates thousands. Needed for cells such as 1.250."`
+	MultilineCells   bool   `help:"With --csv: allow cells that span several lines."`
 	DateOrder        string `placeholder:"ORDER" help:"With --csv: dmy or mdy. Needed for cells such as 01/02/2026."`
 }
 
@@ -46,6 +47,8 @@ func (f *csvFlags) needsCSV() string {
 		return "--time-zone"
 	case f.DecimalSeparator != "":
 		return "--decimal-separator"
+	case f.MultilineCells:
+		return "--multiline-cells"
 	case f.DateOrder != "":
 		return "--date-order"
 	}
@@ -69,7 +72,7 @@ func (c *submitCommand) csvLayout(ctx context.Context, cl *client.Client, types 
 	}
 	layout := &bulk.CSV{
 		Kind: c.Kind, ID: c.ID, Key: c.Key, IDColumn: cmp.Or(c.IDColumn, "id"), KeyColumn: cmp.Or(c.KeyColumn, "key"),
-		IssuedAt: time.Time(c.Issued), Columns: map[string]string{}, Skip: c.SkipColumn, Decimals: map[string]int{},
+		Multiline: c.MultilineCells, Columns: map[string]string{}, Skip: c.SkipColumn, Decimals: map[string]int{},
 		DecimalSeparator: c.DecimalSeparator, DateOrder: c.DateOrder,
 	}
 	for _, pair := range c.Column {

@@ -13,7 +13,7 @@ import (
 
 // fileFlags are the flags of submit that require --file.
 type fileFlags struct {
-	File      string  `help:"Send the commands in this file, one per line: {\"kind\",\"id\",\"key\",\"command\":{\"@type\":…}}, optionally with \"issued_at\". Commands for the same entity keep their order. The whole file is checked before anything is sent. Use - for standard input; a pipe is checked and sent line by line."`
+	File      string  `help:"Send the commands in this file, one per line: {\"kind\",\"id\",\"key\",\"issued_at\",\"command\":{\"@type\":…}}. Commands for the same entity keep their order. The whole file is checked before anything is sent. Use - for standard input; a pipe is checked and sent line by line."`
 	Check     bool    `help:"With --file: check the file, and count the lines that would be executed or replayed and the entities that would be created. Nothing is sent."`
 	DryRun    bool    `help:"With --file: the same as --check."`
 	Results   string  `placeholder:"FILE" help:"With --file: write the result of every line to this file, as JSON objects in input order."`
@@ -65,7 +65,7 @@ func (c *submitCommand) runFile(ctx context.Context, std streams, cluster *admin
 	cluster.Private = c.Private
 	sum, err := bulk.Run(ctx, cluster, bulk.Config{
 		File: c.File, Results: c.Results, From: c.From, Clients: c.Clients, Check: c.Check, KeepGoing: c.KeepGoing, Timeout: c.Timeout,
-		Rate: c.Rate, CSV: layout,
+		IssuedAt: time.Time(c.Issued), Rate: c.Rate, CSV: layout,
 		Log: std.err, NewMeter: func(total int, what string) bulk.Meter { return newMeter(std.err, total, what) },
 	})
 	var printErr error
@@ -95,9 +95,6 @@ func (c *submitCommand) checkJSONFlags() error {
 		if other.value != "" {
 			return usage("--%s cannot be used with --file: each line of the file has its own (for a CSV file, add --csv)", other.flag)
 		}
-	}
-	if !time.Time(c.Issued).IsZero() {
-		return usage("--issued-at cannot be used with --file: each line may have its own \"issued_at\"")
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"writ/actors/entity"
 	"writ/cmd/node/node"
@@ -59,7 +60,7 @@ func resultsIn(t *testing.T, path string) (all []bulk.LineResult) {
 func TestCommandFiles(t *testing.T) {
 	t.Parallel()
 	addr := startNode(t, nil).Addresses().GRPC
-	call(t, "submit", "--addr", addr, "--check", "--file", "testdata/commands/wages.jsonl").says(t, 0, "24 commands checked", "nothing was sent")
+	call(t, "submit", issuedNow(), "--addr", addr, "--check", "--file", "testdata/commands/wages.jsonl").says(t, 0, "24 commands checked", "nothing was sent")
 	if got := balance(t, addr, "mill-0"); got != "0" {
 		t.Errorf("a check has moved %s", got)
 	}
@@ -77,10 +78,10 @@ func TestCommandFiles(t *testing.T) {
 		}, map[string]string{"rosa": "100", "tilda": "0"}},
 		{"rejected.jsonl", exitcode.Rejected, []string{"executed 0, replayed 1, rejected 2, failed 1", "(replayed: decided "}, nil},
 		{"points.jsonl", exitcode.Refused, []string{"line 1: ", `not "2.000"`, "line 2: ", `not "31.00"`, "line 3: ", `not "7,25"`, "line 4: ", `not "1.5e3"`}, map[string]string{"ursel": "0"}},
-		{"no-time.jsonl", 0, []string{`line 1: no "issued_at", so the file may be sent again only until 20`}, map[string]string{"viktor": "200"}},
+		{"no-time.jsonl", 0, []string{"executed 1"}, map[string]string{"viktor": "200"}},
 		{"times.jsonl", exitcode.Refused, []string{"line 1: ", "line 2: ", "line 3: ", "line 4: ", "write it as 2026-01-05T10:00:00Z"}, map[string]string{"wanda": "0"}},
 		{"key-twice.jsonl", exitcode.Refused, []string{"line 3: it has the key of line 1, for the same entity and command"}, map[string]string{"xaver": "0", "yola": "0"}},
-		{"names.jsonl", 0, []string{"warning: lines 2 and 3: ", "white space", "warning: line 5: ", "Unicode normalization form"}, map[string]string{"zeno": "100"}},
+		{"names.jsonl", exitcode.Refused, []string{"lines 2 and 3: the id begins or ends with white space", "warning: line 5: ", "Unicode normalization form"}, map[string]string{"zeno": "0"}},
 		{"numbers-for-names.jsonl", exitcode.Refused, []string{`line 1: "id" must be text: write "2077"`, `line 2: "key" must be text: write "17"`}, nil},
 		{"list.json", 0, []string{"executed 2"}, map[string]string{"bodo": "200"}},
 		{"commas.jsonl", 0, []string{"executed 2"}, map[string]string{"clara": "200"}},
@@ -91,7 +92,7 @@ func TestCommandFiles(t *testing.T) {
 	} {
 		t.Run(tt.file, func(t *testing.T) {
 			path := filepath.Join("testdata", "commands", tt.file)
-			call(t, "submit", "--addr", addr, "--file", path).says(t, tt.status, tt.says...)
+			call(t, "submit", issuedNow(), "--addr", addr, "--file", path).says(t, tt.status, tt.says...)
 			for id, want := range tt.balances {
 				eventually(t, func() bool { return balance(t, addr, id) == want })
 			}
@@ -99,7 +100,7 @@ func TestCommandFiles(t *testing.T) {
 	}
 	t.Run("results of a file that is refused", func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "results")
-		r := call(t, "submit", "--addr", addr, "--results", path, "--json", "--file", "testdata/commands/key-twice.jsonl")
+		r := call(t, "submit", issuedNow(), "--addr", addr, "--results", path, "--json", "--file", "testdata/commands/key-twice.jsonl")
 		var sum bulk.Summary
 		if err := json.Unmarshal([]byte(r.out), &sum); err != nil || sum.Failed != 3 || sum.Refused != 1 || sum.Held != 2 || r.status != exitcode.Refused {
 			t.Errorf("%v: %v", err, r)
@@ -115,9 +116,32 @@ func TestCommandFiles(t *testing.T) {
 	t.Run("results over the commands", func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "commands")
 		noError(t, os.WriteFile(path, []byte(lineOf("a", "1")), 0o600))
-		call(t, "submit", "--addr", addr, "--results", path, "--file", path).says(t, exitcode.Failed, "this is the input file")
+		call(t, "submit", issuedNow(), "--addr", addr, "--results", path, "--file", path).says(t, exitcode.Failed, "this is the input file")
 		if text, err := os.ReadFile(path); err != nil || string(text) != lineOf("a", "1") {
 			t.Errorf("the commands are %q, %v", text, err)
+		}
+	})
+}
+
+func TestFileNeverPaysTwice(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		addr := startNode(t, func(cfg *node.Config) { cfg.Window, cfg.RetryHorizon = 4*time.Second, time.Second }).Addresses().GRPC
+		writ, file, first := towards("--addr", addr), filepath.Join(t.TempDir(), "wages"), issuedNow()
+		noError(t, os.WriteFile(file, []byte(lineOf("alice", "may")), 0o600))
+		for _, flag := range []string{"--check", "--keep-going"} {
+			res := writ(t, "submit", "--file", file, flag)
+			res.says(t, exitcode.Refused, "first sent", "--issued-at", "nothing was sent")
+			if strings.Contains(res.String(), time.Now().UTC().Format(time.DateOnly)) {
+				t.Errorf("the refusal suggests the present time: %v", res)
+			}
+		}
+		writ(t, "submit", "--file", file, first).says(t, 0, "executed 1")
+		writ(t, "submit", "--file", file, first).says(t, 0, "replayed 1")
+		eventually(t, func() bool { return strings.Contains(writ(t, "submit", "--file", file, first).err, "EXPIRED") })
+		writ(t, "submit", "--entity", "account/alice\u200b", "--key", "k", "--command", "Deposit", "--data", "{}").says(t, exitcode.Usage, "invisible")
+		writ(t, "entities", "send", "--kind", "account", "--command", "Deposit").says(t, exitcode.Usage, "--name is missing")
+		if got := balance(t, addr, "alice"); got != "1" {
+			t.Errorf("the balance is %s", got)
 		}
 	})
 }
@@ -166,7 +190,7 @@ func testLinesThatWait(t *testing.T) {
 	send := func(text []string, more ...string) (r result, became []string) {
 		t.Helper()
 		noError(t, os.WriteFile(file, []byte(strings.Join(text, "\n")), 0o600))
-		r = call(t, append([]string{"submit", "--addr", addr, "--file", file, "--results", results, "--json"}, more...)...)
+		r = call(t, append([]string{"submit", issuedNow(), "--addr", addr, "--file", file, "--results", results, "--json"}, more...)...)
 		for _, l := range resultsIn(t, results) {
 			became = append(became, fmt.Sprintf("%d %s %s", l.Line, l.Executed, l.Reason))
 		}
@@ -219,7 +243,7 @@ func TestPipe(t *testing.T) {
 			var out bytes.Buffer
 			ended := make(chan error, 1)
 			go func() {
-				ended <- run(ctx, []string{"submit", "--addr", addr, "--file", pipe, "--results", results, "--json"}, ownKinds(), streams{&out, io.Discard})
+				ended <- run(ctx, []string{"submit", issuedNow(), "--addr", addr, "--file", pipe, "--results", results, "--json"}, ownKinds(), streams{&out, io.Discard})
 			}()
 			in, err := os.OpenFile(pipe, os.O_WRONLY, 0)
 			noError(t, err)

@@ -159,14 +159,17 @@ func (t *tenantTarget) doubtNamedTenant(ctx context.Context, std streams, cl *cl
 	}
 }
 
-// strictTenant is the flag of the subcommands that work on all of a tenant's entities.
-type strictTenant struct {
-	Strict bool `help:"Fail instead of warning if --tenant, or else the token's tenant, has no entities to work on."`
+// emptyTenantFlag is the flag of the subcommands that work on all of a tenant's entities.
+type emptyTenantFlag struct {
+	AllowEmpty bool `help:"Succeed even if --tenant, or else the token's tenant, has no entities in the cluster to work on."`
 }
 
-// checkTenant warns if the named tenant, or else the token's, has no entities of the kinds. With --strict, that is an
-// error. A cluster without tokens has only its default tenant to assume, so that is not checked.
-func (s strictTenant) checkTenant(ctx context.Context, std streams, cluster *adminclient.Cluster, kinds ...string) error {
+// checkTenant fails if the named tenant, or else the token's, has no entities of the kinds. A cluster without tokens has
+// only its default tenant to assume, so that is not checked.
+func (f emptyTenantFlag) checkTenant(ctx context.Context, cluster *adminclient.Cluster, kinds ...string) error {
+	if f.AllowEmpty {
+		return nil
+	}
 	tenant, advice := cluster.Tenant, `check its name with "writ tenants"`
 	if tenant == "" {
 		if cluster.Token == "" {
@@ -193,12 +196,7 @@ func (s strictTenant) checkTenant(ctx context.Context, std streams, cluster *adm
 	if len(kinds) == 1 {
 		which = " of kind " + oneLine(kinds[0])
 	}
-	err = fmt.Errorf("tenant %q has no entities%s: %s", tenant, which, advice)
-	if s.Strict {
-		return err
-	}
-	fmt.Fprintln(std.err, "warning:", err)
-	return nil
+	return fmt.Errorf("tenant %q has no entities%s: %s, or add --allow-empty", tenant, which, advice)
 }
 
 // entityFlags name one entity. After resolveEntity, Kind and ID are set.

@@ -38,7 +38,7 @@ func testSubcommandsUseTheTokensTenant(t *testing.T) {
 	call := towards("--addr", n.Addresses().GRPC, "--token", token.Token)
 	call(t, "security", "whoami").says(t, 0, "acme", "expires  2999")
 
-	const id = "x\x1b[2K\raccount/bob\nforged\u009b\u202e"
+	const id = "x\x1b[2K\raccount/bob\nforged\u009b\u202ex"
 	call(t, "submit", "--kind", "shop", "--id", id, "--key", "k", "--command", "writ.testing.v1.Act", "--json", `{"what": "emit", "to_id": "b", "text": "\u009b2J"}`).says(t, 0)
 	eventually(t, func() bool {
 		return strings.Contains(call(t, "lanes", "list", "--parked", "--tenant", "acme").out, "PARKED")
@@ -75,7 +75,7 @@ func testSubcommandsUseTheTokensTenant(t *testing.T) {
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if res := call(t, "submit", "--file", file, "--timeout", "2s"); strings.Contains(res.String(), "OVERDRAFT") || res.status == 0 || res.status == 2 {
+	if res := call(t, "submit", issuedNow(), "--file", file, "--timeout", "2s"); strings.Contains(res.String(), "OVERDRAFT") || res.status == 0 || res.status == 2 {
 		t.Errorf("the withdrawal was not held: %v", res)
 	}
 }
@@ -143,12 +143,12 @@ func testNothingChangesBeforeItIsAllowed(t *testing.T) {
 	noError(t, os.WriteFile(file, []byte(`{"kind": "account", "id": "a", "key": "2", "command": {"@type": "writ.account.v1.Deposit"}}`), 0o600))
 	as("root", "entities rewrite --kind account --name all").says(t, 0)
 	for line, token := range map[string]string{
-		"lanes replay --all":              "viewer",
-		"timers retry --all --dry-run":    "viewer",
-		"lanes pause --all --dry-run":     "viewer",
-		"sagas cancel --all":              "viewer",
-		"cluster upgrade --dry-run":       "viewer",
-		"submit --dry-run --file " + file: "viewer",
+		"lanes replay --all":                                  "viewer",
+		"timers retry --all --dry-run":                        "viewer",
+		"lanes pause --all --dry-run":                         "viewer",
+		"sagas cancel --all":                                  "viewer",
+		"cluster upgrade --dry-run":                           "viewer",
+		"submit " + issuedNow() + " --dry-run --file " + file: "viewer",
 		"entities repair --tenant beta --kind account --id a --delete --dry-run":         "admin",
 		"cancel --tenant beta --kind account --id a --key 1 --command Deposit --dry-run": "admin",
 		"jobs forget --tenant beta all --dry-run":                                        "admin",

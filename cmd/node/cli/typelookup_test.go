@@ -42,7 +42,7 @@ func TestAStartingNodeDoesNotMakeAMessageInvalid(t *testing.T) {
 	noError(t, os.WriteFile(file, []byte(`{"kind":"show","id":"1","key":"k","command":{"@type":"tickets.v1.Book"}}`), 0o600))
 	for _, args := range [][]string{
 		{"submit", "--entity", "show/1", "--key", "k", "--command", "tickets.v1.Book", "--data", "{}"},
-		{"submit", "--file", file},
+		{"submit", issuedNow(), "--file", file},
 		{"read", "--entity", "show/1", "--query", "tickets.v1.Seats"},
 	} {
 		call(t, append(args, "--addr", addr)...).says(t, exitcode.NotExecuted, "has just started")

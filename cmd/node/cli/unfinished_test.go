@@ -59,12 +59,12 @@ func TestUnfinishedReply(t *testing.T) {
 	expectBegun(1)
 
 	file, results := write("commands", actLine("b", "1", "pay")+"\n"+actLine("b", "2", "")), filepath.Join(dir, "results")
-	many := writ("submit", "--file", file, "--results", results)
+	many := writ("submit", issuedNow(), "--file", file, "--results", results)
 	many.says(t, exitcode.Unknown, "rejected 0", "may have taken effect", "the outcome of line 1 of the same entity is unknown")
 	if first := resultsIn(t, results)[0]; first.Executed != "unknown" || first.NeedsNewKey || strings.Contains(many.err, "needs a new key") {
 		t.Errorf("line 1 is %+v: %v", first, many)
 	}
-	writ("submit", "--file", file, "--keep-going").says(t, exitcode.Unknown, "executed 1")
+	writ("submit", issuedNow(), "--file", file, "--keep-going").says(t, exitcode.Unknown, "executed 1")
 	expectBegun(1)
 
 	c.DefineSources(`{"shop": {"webhook": {"secret": "secret:shop", "retry_horizon": "1h"},

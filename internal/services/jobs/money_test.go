@@ -127,8 +127,8 @@ func TestPayments(t *testing.T) {
 					p.writ(0, "submit --kind customer --key k --command writ.testing.v1.Told --data {} --id "+id+" --tenant "+tenant)
 				}
 			}
-			p.expect(0, "entities rewrite --kind customer --tenant fresh", `warning: tenant "fresh" has no entities`)
-			p.expect(exitcode.Failed, pay+"--strict --tenant misspelled", `tenant "misspelled" has no entities`)
+			p.expect(0, "entities rewrite --kind customer --tenant fresh --allow-empty", "done")
+			p.expect(exitcode.Failed, pay+"--tenant misspelled", `tenant "misspelled" has no entities`)
 			p.refusing(func(c *entity.Context) error {
 				if c.Tenant() == "b" {
 					panic("on purpose")

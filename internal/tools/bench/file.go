@@ -34,7 +34,7 @@ func (l *load) sendFile(ctx context.Context) (begin time.Time, seconds float64, 
 		return begin, 0, err
 	}
 	begin = time.Now()
-	sum, err := bulk.Run(ctx, l.cluster, bulk.Config{File: f.Name(), Clients: l.config.Clients, Timeout: client.DefaultCallTimeout, Log: io.Discard})
+	sum, err := bulk.Run(ctx, l.cluster, bulk.Config{File: f.Name(), Clients: l.config.Clients, IssuedAt: begin, Timeout: client.DefaultCallTimeout, Log: io.Discard})
 	l.acked.Store(sum.Executed)
 	l.counted.Store(sum.Executed)
 	l.retries.Store(sum.Retries)

@@ -1,6 +1,7 @@
 package bulk
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -19,7 +20,7 @@ import (
 type commandLine struct {
 	position
 	kind, id, key string
-	issuedAt      time.Time // zero means the time of sending
+	issuedAt      time.Time
 	command       *anypb.Any
 	// texts holds the command's string fields. They are checked for likely mistakes, and for ids of other
 	// entities, whose later commands must wait for this one.
@@ -45,6 +46,38 @@ func (l *commandLine) entity() [2]string { return [2]string{l.kind, l.id} }
 
 func (l *commandLine) commandType() string {
 	return l.command.GetTypeUrl()[strings.LastIndexByte(l.command.GetTypeUrl(), '/')+1:]
+}
+
+// errNoTime must not suggest the present time, which is wrong for a file that has been sent before.
+var errNoTime = errors.New(`"issued_at" is missing: put the time at which this file was first sent into each line, or give it with --issued-at. ` +
+	"Use the same time whenever you send the file again, or its commands can be executed twice")
+
+// parse is [parseLine] for a line that may be sent, which needs a time. Without one, a line that is sent again after its
+// key has been forgotten would be executed again.
+func (c *fileCheck) parse(o fileObject) (*commandLine, error) {
+	l, err := parseLine(c.types, o)
+	if l == nil {
+		return nil, err
+	}
+	if l.issuedAt.IsZero() {
+		l.issuedAt = c.issuedAt
+	}
+	if l.issuedAt.IsZero() {
+		return nil, errNoTime
+	}
+	return l, cmp.Or(err, CheckID(l.id))
+}
+
+// CheckID refuses an entity's id that looks like another one.
+func CheckID(id string) error {
+	if isPadded(id) {
+		return errors.New("the id begins or ends with white space or an invisible character, so it would name another entity: remove that character")
+	}
+	return nil
+}
+
+func isPadded(text string) bool {
+	return strings.TrimFunc(text, func(r rune) bool { return unicode.IsSpace(r) || unicode.In(r, unicode.Cc, unicode.Cf) }) != text
 }
 
 // parseLine validates one JSON object of a command file, without regard to the file's other objects. If the
@@ -84,7 +117,7 @@ func parseLine(schemas *adminclient.Schemas, o fileObject) (*commandLine, error)
 			*fields[name] = member.Text
 		case "issued_at":
 			if member.Sort != commandjson.Text {
-				return nil, errors.New(`"issued_at" must be a time, e.g. "2026-01-05T10:00:00Z": give the time of the first attempt, or omit the field`)
+				return nil, errors.New(`"issued_at" must be a time, e.g. "2026-01-05T10:00:00Z": give the time of the first attempt`)
 			}
 			if l.issuedAt, err = commandjson.IssuedAt(member.Text); err != nil {
 				return nil, fmt.Errorf(`"issued_at": %w`, err)
@@ -105,7 +138,7 @@ func parseLine(schemas *adminclient.Schemas, o fileObject) (*commandLine, error)
 			}
 			l.texts = textsOf(member, name, l.texts)
 		default:
-			return nil, fmt.Errorf("unknown field %q: a line has \"kind\", \"id\", \"key\", \"command\" and optionally \"issued_at\", spelled exactly like this", name)
+			return nil, fmt.Errorf("unknown field %q: a line has \"kind\", \"id\", \"key\", \"command\" and \"issued_at\", spelled exactly like this", name)
 		}
 	}
 	switch {
@@ -147,8 +180,7 @@ func textsOf(v *commandjson.Value, field string, all []fieldText) []fieldText {
 
 // suspicious returns warnings about parts of a text that are valid but probably unintended.
 func (t fieldText) suspicious() (remarks []string) {
-	blank := func(r rune) bool { return unicode.IsSpace(r) || unicode.In(r, unicode.Cc, unicode.Cf) }
-	if strings.TrimFunc(t.text, blank) != t.text {
+	if isPadded(t.text) {
 		remarks = append(remarks, fmt.Sprintf("%q begins or ends with white space or an invisible character, which is significant: without it, the name is a different one", t.field))
 	}
 	if strings.ContainsRune(t.text, unicode.ReplacementChar) {

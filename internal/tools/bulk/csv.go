@@ -30,8 +30,8 @@ type CSV struct {
 	// its value is read from the column that IDColumn or KeyColumn names.
 	ID, Key             string
 	IDColumn, KeyColumn string
-	// IssuedAt, if not zero, is the "issued_at" time of every row's command.
-	IssuedAt time.Time
+	// Multiline allows cells that span lines.
+	Multiline bool
 	// Columns maps a command's field, such as "address.city", to the header of the column that sets it. A
 	// column that is not mapped here must be named after a field, or be listed in Skip.
 	Columns map[string]string
@@ -302,8 +302,11 @@ func (r *csvReader) next() (fileObject, error) {
 		line, _ := r.rows.FieldPos(0)
 		o := fileObject{line: r.headerLine + line}
 		o.text, o.err = r.object(cells)
+		if spansLines && !r.Multiline {
+			o.err = errors.New("a cell spans several lines, so misplaced quotation marks may hide rows: correct them, or give --multiline-cells")
+		}
 		if o.err == nil {
-			o.warnings = r.warnings(cells, spansLines)
+			o.warnings = r.warnings(cells)
 		}
 		return o, nil
 	}
@@ -346,12 +349,11 @@ func (r *csvReader) object(cells []string) ([]byte, error) {
 		}
 	}
 	return json.Marshal(struct {
-		Kind     string    `json:"kind"`
-		ID       string    `json:"id"`
-		Key      string    `json:"key"`
-		IssuedAt time.Time `json:"issued_at,omitzero"`
-		Command  *jsonTree `json:"command"`
-	}{r.Kind, id, key, r.IssuedAt, command})
+		Kind    string    `json:"kind"`
+		ID      string    `json:"id"`
+		Key     string    `json:"key"`
+		Command *jsonTree `json:"command"`
+	}{r.Kind, id, key, command})
 }
 
 // takesEmptyText reports whether an empty cell stands for an empty text, because its field cannot be left out.

@@ -50,6 +50,16 @@ func readCSV(tb testing.TB, layout CSV, text string) string {
 	return strings.Join(rows, "|")
 }
 
+func TestCellsSpanLinesOnlyIfAllowed(t *testing.T) {
+	t.Parallel()
+	layout := layoutFor(&accountv1.Deposit{})
+	layout.Multiline = true
+	const want = `2 007 k reference:"two\nlines"|4 b k`
+	if got := readCSV(t, layout, "id,key,reference\n\"=\"\"007\"\"\",k,\"two\nlines\"\nb,k,"); got != want {
+		t.Errorf("%s, want %s", got, want)
+	}
+}
+
 func TestCSVAsSpreadsheetsSaveIt(t *testing.T) {
 	t.Parallel()
 	const row = ` ann k1 amount_minor:500 reference:"a, b"`
@@ -58,7 +68,7 @@ func TestCSVAsSpreadsheetsSaveIt(t *testing.T) {
 		"sep=;\r\nID;Key;Amount Minor;Reference;\r\n;;;;\r\nann;k1;500;a, b;\r\n":                    "4" + row,
 		"Wages\r\rreference\tamountMinor\tkey\tid\ra, b\t 500 \tk1\tann\u00a0\r":                     "4" + row,
 		"id, key, amount_minor, reference\nid, key, amount_minor, reference\nann, k1, 500, \"a, b\"": "3" + row,
-		"id,key,reference\n\"=\"\"007\"\"\",k,\"two\nlines\"\nb,k,":                                  `2 007 k reference:"two\nlines" a cell spans several lines`,
+		"id,key,reference\n\"=\"\"007\"\"\",k,\"two\nlines\"\nb,k,":                                  "2 a cell spans several lines",
 		"Wages 5\"\nid,key,\"amount\nminor\",reference\nann,k1,500,\"a, b\"":                         "4" + row,
 		"id,key,amount_minor\na,k,2\nb,k,3\nSumme,k,5":                                               `2 a k amount_minor:2|3 b k amount_minor:3|4 Summe k amount_minor:5 column "amount_minor" is the sum`,
 		"id,key\na,1\nb,2\nc,3": `2 a 1|3 b 2|4 c 3 column "key" numbers the rows`,

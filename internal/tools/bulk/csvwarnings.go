@@ -25,10 +25,7 @@ const monthName = `(jan(uary)?|feb(ruary)?|mar(ch)?|apr(il)?|may|june?|july?|aug
 
 // warnings says what may be unintended in a valid row, or would make it unsafe to edit the file and send it
 // again. It must be called for the rows in their order.
-func (r *csvReader) warnings(cells []string, spansLines bool) (all []string) {
-	if spansLines {
-		all = append(all, "a cell spans several lines: if its quotation marks are misplaced, the rows between them are not sent")
-	}
+func (r *csvReader) warnings(cells []string) (all []string) {
 	for _, column := range []int{r.id, r.key} {
 		if column >= 0 && rewritten.MatchString(cells[column]) {
 			all = append(all, fmt.Sprintf("a spreadsheet may rewrite the value in column %q as a number or date, and the row would then be executed again: "+

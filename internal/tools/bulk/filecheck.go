@@ -24,6 +24,8 @@ type fileCheck struct {
 	client *client.Client
 	// private is set if the file is allowed to contain commands declared entity.Private (the flag --private).
 	private bool
+	// issuedAt is the time of the lines that have none.
+	issuedAt time.Time
 	// timeout bounds one request to the cluster.
 	timeout time.Duration
 	// known caches whether the cluster accepts each pair of kind and command type. A nil error means that it
@@ -77,7 +79,7 @@ func (c *fileCheck) file(ctx context.Context, f *commandFile, passed func()) err
 	}
 	// Read the file a second time, to find the lines that first used the repeated keys.
 	return f.each(func(o fileObject) error {
-		l, _ := parseLine(c.types, o) // its error has been reported
+		l, _ := c.parse(o) // its error has been reported
 		if l == nil {
 			return ctx.Err()
 		}
@@ -108,7 +110,7 @@ const maxRemembered = 10_000
 // is an *askError. Any other error describes what is wrong with the line.
 func (c *fileCheck) line(ctx context.Context, o fileObject) (*commandLine, error) {
 	c.lines++
-	l, err := parseLine(c.types, o)
+	l, err := c.parse(o)
 	if err != nil && adminclient.Unavailable(err) {
 		return nil, &askError{err}
 	}

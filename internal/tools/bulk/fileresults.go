@@ -1,7 +1,6 @@
 package bulk
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,9 +9,7 @@ import (
 
 	"writ/actors/client"
 	"writ/internal/base/util/userjson"
-	"writ/internal/tools/adminclient"
 	"writ/internal/tools/exitcode"
-	writv1 "writ/proto/writ/v1"
 )
 
 // LineResult is the JSON object that --results writes for each line.
@@ -133,56 +130,4 @@ func (r *resultsFile) close() error {
 		return nil
 	}
 	return r.file.Close()
-}
-
-// untimed tracks the lines of a command file that have no "issued_at". Resending them is safe only while the
-// cluster remembers their idempotency keys.
-type untimed struct {
-	lines remarkedLines
-	// first maps each kind to the time when its first line without "issued_at" was accepted.
-	first map[string]time.Time
-}
-
-func (u *untimed) add(w *sending) {
-	if w.accepted.IsZero() || !w.issuedAt.IsZero() {
-		return
-	}
-	u.lines.add(w.position)
-	if u.first == nil {
-		u.first = map[string]time.Time{}
-	}
-	if first := u.first[w.kind]; first.IsZero() || w.accepted.Before(first) {
-		u.first[w.kind] = w.accepted
-	}
-}
-
-// until returns the earliest time at which the cluster may forget the idempotency key of any line that was
-// sent without "issued_at".
-func (u *untimed) until(c *writv1.Contract) (until time.Time) {
-	for kind, first := range u.first {
-		window := c.GetWindowByKind()[kind]
-		if window == nil {
-			window = c.GetWindow()
-		}
-		if end := first.Add(window.AsDuration()); until.IsZero() || end.Before(until) {
-			until = end
-		}
-	}
-	return until
-}
-
-// printResendDeadline tells the user until when the file can safely be sent again.
-func (r *fileRun) printResendDeadline(ctx context.Context) {
-	if r.untimed.lines.all == 0 {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), adminclient.ConnectTimeout)
-	defer cancel()
-	g, err := r.cluster.Guarantee(ctx, true)
-	when := "for as long as keys are remembered (writ contract show)"
-	if err == nil && g.GetContract() != nil {
-		r.sum.SendAgainUntil = r.untimed.until(g.GetContract()).Truncate(time.Second).UTC()
-		when = "until " + r.sum.SendAgainUntil.Format(time.RFC3339)
-	}
-	fmt.Fprintf(r.Log, "%v: no \"issued_at\", so the file may be sent again only %s; later, the commands would be executed again\n", &r.untimed.lines, when)
 }

@@ -155,7 +155,7 @@ func (f *forecaster) counterFor(ctx context.Context, l lookup) *int64 {
 	if f.down.Load() {
 		return &f.counts.Unknown
 	}
-	res, err := f.client.Outcome(ctx, l.kind, l.id, l.key, l.command, client.KeyOptions{IssuedAt: issuedOr(l.issuedAt, time.Now())})
+	res, err := f.client.Outcome(ctx, l.kind, l.id, l.key, l.command, client.KeyOptions{IssuedAt: l.issuedAt})
 	switch e, _ := errors.AsType[*client.Error](err); {
 	case e != nil && keepsNoOutcome(e):
 		return &f.counts.Execute
@@ -179,7 +179,7 @@ func (f *forecaster) counterFor(ctx context.Context, l lookup) *int64 {
 // differs reports whether a line's key was used for another payload. Only the entity can tell, so the line is
 // submitted for a version that no entity reaches. It cannot be executed, even if its key has just expired.
 func (f *forecaster) differs(ctx context.Context, l lookup) bool {
-	never := client.SubmitOptions{IssuedAt: issuedOr(l.issuedAt, time.Now()), IfVersion: new(preview.UnreachableVersion), NoWait: true}
+	never := client.SubmitOptions{IssuedAt: l.issuedAt, IfVersion: new(preview.UnreachableVersion), NoWait: true}
 	_, err := f.client.Submit(ctx, l.kind, l.id, l.key, l.payload, never)
 	e, failed := errors.AsType[*client.Error](err)
 	if !failed || e.Reason == client.ReasonKeyReused {

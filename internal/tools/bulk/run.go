@@ -28,6 +28,8 @@ type Config struct {
 	Rate float64
 	// Pace replaces Rate if it is set. It blocks until the next of a regular file's commands may be sent.
 	Pace func(ctx context.Context, commands int)
+	// IssuedAt is the time of the lines that have no "issued_at". If it is zero, they are refused.
+	IssuedAt time.Time
 	// CSV is set if the file is CSV.
 	CSV *CSV
 	// Check validates the file without sending it.
@@ -88,7 +90,6 @@ type fileRun struct {
 	results *resultsFile
 	sum     Summary
 	shown   int
-	untimed untimed
 }
 
 func (r *fileRun) run(ctx context.Context) (err error) {
@@ -108,7 +109,7 @@ func (r *fileRun) run(ctx context.Context) (err error) {
 		return err
 	}
 	r.check = newFileCheck(r.cluster.Schemas(ctx), cl, r.Timeout)
-	r.check.private = r.cluster.Private
+	r.check.private, r.check.issuedAt = r.cluster.Private, r.IssuedAt
 	if r.file.pipe && !r.Check {
 		return r.send(ctx, cl)
 	}
@@ -162,7 +163,7 @@ func (r *fileRun) refuseAll(ctx context.Context) error {
 		return nil
 	}
 	return r.file.each(func(o fileObject) error {
-		l, err := parseLine(r.check.types, o)
+		l, err := r.check.parse(o)
 		if l == nil {
 			l = &commandLine{position: o.position}
 		} else if known := r.check.known[[2]string{l.kind, l.commandType()}]; known != nil {
@@ -216,7 +217,6 @@ func (r *fileRun) send(whole context.Context, cl *client.Client) error {
 	if s.arrivals.guessed.Load() {
 		fmt.Fprintf(r.Log, "note: lines waited %v for the events of earlier lines, without a check that those had arrived: that needs the permission \"view\"\n", arrivalsGrace)
 	}
-	r.printResendDeadline(ctx)
 	switch {
 	case whole.Err() != nil:
 		return r.cutShort(errInterrupted())
@@ -234,7 +234,6 @@ func (r *fileRun) send(whole context.Context, cl *client.Client) error {
 
 func (r *fileRun) report(m Meter, w *sending) error {
 	r.sum.add(w, r.KeepGoing)
-	r.untimed.add(w)
 	if w.result.Executed != "yes" {
 		m.Aside(func() { r.show(w) })
 	}
@@ -254,7 +253,7 @@ func (r *fileRun) feed(ctx context.Context, s *sender) error {
 		if o.line < r.From {
 			return nil
 		}
-		l, err := parseLine(r.check.types, o)
+		l, err := r.check.parse(o)
 		if l != nil && !r.file.pipe {
 			err = r.check.unlessRetry(ctx, l, err)
 		} else if r.file.pipe {

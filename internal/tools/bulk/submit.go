@@ -29,7 +29,7 @@ func Submit(ctx context.Context, cl *client.Client, kind, id, key string, comman
 	return out, err
 }
 
-// issuedOr returns the time with which a command is sent. A lookup of its key needs it too, because a restored
+// issuedOr returns the time with which a single command is sent. A lookup of its key needs it too, because a restored
 // cluster calls every unknown key without a time expired.
 func issuedOr(issued, now time.Time) time.Time {
 	if issued.IsZero() {
@@ -60,8 +60,8 @@ func KeyUsed(ctx context.Context, cl *client.Client, kind, id, key string, comma
 
 // Warnings returns warnings about parts of a single command that are valid but probably unintended, such as
 // invisible characters.
-func Warnings(id, key string, fields *commandjson.Value) (warnings []string) {
-	for _, t := range textsOf(fields, "", []fieldText{{"--id", id}, {"--key", key}}) {
+func Warnings(key string, fields *commandjson.Value) (warnings []string) {
+	for _, t := range textsOf(fields, "", []fieldText{{"--key", key}}) {
 		warnings = append(warnings, t.suspicious()...)
 	}
 	return warnings

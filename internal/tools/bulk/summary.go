@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"writ/actors/client"
 	"writ/internal/base/util/plural"
@@ -37,9 +36,6 @@ type Summary struct {
 	Message string `json:"message,omitempty"`
 	// GoOnFrom is the line at which to resume an interrupted run. All earlier lines are done.
 	GoOnFrom int `json:"go_on_from,omitempty"`
-	// SendAgainUntil is the time until which input lines that have no "issued_at" field can safely be sent
-	// again. After that, their idempotency keys may be forgotten, and the commands would be executed again.
-	SendAgainUntil time.Time `json:"send_again_until,omitzero"`
 
 	status int
 	// failedFirst is the number of the first line that must be sent again, or 0. The field "last" is the

@@ -67,7 +67,7 @@ func (r *run) sendFile(ctx context.Context, path string) error {
 	}
 	defer closeFiles(log)
 	sum, err := bulk.Run(ctx, r.cluster.client, bulk.Config{
-		File: path, Results: filepath.Join(r.Dir, "results.jsonl"), Clients: 64, KeepGoing: true, Timeout: readyWithin, Log: log,
+		File: path, Results: filepath.Join(r.Dir, "results.jsonl"), Clients: 64, KeepGoing: true, IssuedAt: time.Now(), Timeout: readyWithin, Log: log,
 		Pace: (&pacer{schedule: r.schedule}).wait,
 	})
 	switch decided := sum.Executed + sum.Replayed + sum.Rejected; {

@@ -275,7 +275,7 @@ func (l *life) backups() string { return filepath.Join(l.nodes[0].root, "backups
 
 func (l *life) backUp(ctx context.Context) error {
 	l.backedUp = l.load.acknowledged()
-	return l.operate(ctx, "backup", "create", "--to", l.backups())
+	return l.operate(ctx, "backup", "create", "--unencrypted", "--to", l.backups())
 }
 
 // auditUnderLoad checks the cluster before the restore replaces it.

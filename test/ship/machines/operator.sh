@@ -72,6 +72,8 @@ install_node() {
 
 # schedule_backups follows the same page, on host1.
 schedule_backups() {
+	writ backup key backup.key >writ-credentials/backup.pub
+	give host1 backup.pub backup.pub
 	give host1 tokens/backup backup.token
 	on host1 "sed -i -E 's/^#(WRIT_(TOKEN_FILE|CA)=)/\1/' /etc/writ/backup.env
 		systemctl enable --now writ-backup"

@@ -117,5 +117,5 @@ func (o options) backUp(ctx context.Context, s setup, dir string) (err error) {
 	if err := c.serve(ctx); err != nil {
 		return err
 	}
-	return c.writ().command(ctx, "backup", "create", "--to", dir, "--share", "100")
+	return c.writ().command(ctx, "backup", "create", "--unencrypted", "--to", dir, "--share", "100")
 }

@@ -203,7 +203,7 @@ func listStuckWork(ctx context.Context, c *cluster) error {
 
 // backup writes to the local disk, which stands for a bucket.
 func backup(ctx context.Context, c *cluster) error {
-	return c.writ().command(ctx, "backup", "create", "--to", filepath.Join(c.scratch, "backup"))
+	return c.writ().command(ctx, "backup", "create", "--unencrypted", "--to", filepath.Join(c.scratch, "backup"))
 }
 
 func export(ctx context.Context, c *cluster) error {
