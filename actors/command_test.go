@@ -438,7 +438,7 @@ func executedOnce(t *testing.T, first, second time.Duration) {
 	e, issued := ref("counter", "a"), time.Now()
 	s := submitted{ref: e, key: "k", command: &num{Value: 1}, change: func(r *writv1.SubmitRequest) { r.IssuedAt = timestamppb.New(issued) }}
 	switch _, err := w.submit(s); {
-	case first < -6*time.Hour: // more than a quarter of the window: it may be the client's clock that is wrong
+	case first < -time.Minute: // more than the allowance: it may be the client's clock that is wrong
 		wantReason(t, err, entity.Invalid)
 		return
 	case err != nil:

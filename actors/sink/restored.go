@@ -65,7 +65,8 @@ func (s *Set) Redefined(state *nodev1.MetaState, name, old, next string) {
 // earliestCall returns the earliest time at which the old cluster could have made the sink call for an event.
 // The old cluster is the one that the restore r replaced.
 //
-// The result is normally the time of whatever caused the event. It is never before the backup, because a call
+// The result is normally the time of whatever caused the event, less the time by which a client's clock may
+// have moved that ahead. It is never before the backup, because a call
 // from before the backup would be in the sink's restored ledger. If the cause is a command that arrived after
 // the restore, the result is the time of the backup, because the command may be a retry of one that the old
 // cluster received at any time. The same holds for an event that waited in the backup, because a fast
@@ -76,7 +77,7 @@ func earliestCall(row *recordv1.Row, r *nodev1.Restore) int64 {
 	if mayBeRetry || inBackup {
 		return r.GetCutAt()
 	}
-	return max(cmp.Or(row.GetCausedAt(), row.GetAcceptedAt()), r.GetCutAt())
+	return max(cmp.Or(row.GetCausedAt(), row.GetAcceptedAt())-int64(lineage.MaxAllowance), r.GetCutAt())
 }
 
 // markInDoubt sets call.InDoubt if the cluster was restored, and the old cluster may have made the same call

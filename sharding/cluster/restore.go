@@ -165,21 +165,20 @@ func errReplaced(dir string, r identityRecord) error {
 		dir, r.ClusterID, r.ReplacedBy)
 }
 
-// NewClusterID generates a cluster id. If the cluster replaces another one by forced recovery, the id ends in
-// a hash of the replaced id. The old nodes recognize their successor by that hash, because the cluster id is
-// all that they learn from a node of another cluster.
-func NewClusterID(replaces string) (string, error) {
+// NewRestoredID generates the id of a restored or recovered cluster. Its second half is a hash of the first, by which
+// other clusters recognize it from its first gossip message on.
+func NewRestoredID() (string, error) {
 	id, err := randomHex()
-	if err != nil || replaces == "" {
-		return id, err
+	if err != nil {
+		return "", err
 	}
-	return successorID(id, replaces), nil
+	return markRestored(id), nil
 }
 
-func successorID(id, former string) string {
-	sum := sha256.Sum256([]byte(id[:8] + former))
+func markRestored(id string) string {
+	sum := sha256.Sum256([]byte(id[:8] + "restored"))
 	return id[:8] + hex.EncodeToString(sum[:4])
 }
 
-// Replaces reports whether the first id names a cluster that has replaced the second by forced recovery.
-func Replaces(id, former string) bool { return len(id) > 8 && id == successorID(id, former) }
+// IsRestoredID reports whether a cluster's id is from [NewRestoredID].
+func IsRestoredID(id string) bool { return len(id) > 8 && id == markRestored(id) }

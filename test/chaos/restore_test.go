@@ -32,14 +32,11 @@ func TestProcessRestoreTwice(t *testing.T) {
 			archive = t.TempDir()
 			r.backUp(archive)
 		}
-		posted := r.statement(ctx).String()
-		r.deposit(ctx, "x", "2", 1)
-		if r.statement(ctx).String() != posted {
-			t.Errorf("%s: an event has travelled before the cluster was resumed", name)
-		}
+		r.refuses("takes no commands", "submit", "--addr", r.addr(), "--timeout", "2s", "--entity", "account/x", "--key", "2", "--command", "Deposit", "--data", "{}")
 		if text := r.succeeds("cluster", "resume", "--addr", r.addr()); !strings.Contains(text, "sinks resumed: none; sources resumed: shop") {
 			t.Errorf("%s: an operator had paused the sink, the restore the source: %s", name, text)
 		}
+		r.deposit(ctx, "x", "2", 1)
 		r.succeeds("sinks", "resume", "hook", "--addr", r.addr())
 		r.audit()
 		if repeated, fresh, err := in.compare(name, report.Epoch); repeated != 1 || report.Sinks["hook"] != 1 || fresh != 1 || err != nil || report.Epoch <= epoch {

@@ -175,6 +175,7 @@ func TestTablesEqualTheExportThroughAClustersLife(t *testing.T) {
 		CREATE CONSTRAINT TRIGGER note AFTER UPDATE ON mirror._cursors INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION note()`)
 	w.writ("backup", "restore", "--from", backups, "--id", "n1", "--dir", restored)
 	w.credentials.Start(t, 1, account.Kinds, configure, func(c *node.Config) { c.Dir, c.GRPC = restored, w.at.GRPC })
+	w.writ("cluster", "resume")
 	w.awaitExport("order", tenants...)
 	w.expect("t", "SELECT min(rows) = max(rows) FROM seen") // one order has gone, and one has returned
 	w.expect("200.00|t|t", `SELECT sum, to_regclass('mirror.by_seller') IS NOT NULL, has_table_privilege('analyst', 'mirror.order', 'SELECT')

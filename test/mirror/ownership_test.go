@@ -53,6 +53,20 @@ func TestRehearsalLeavesTheTablesOfARunningMirror(t *testing.T) {
 	w.expect("late", "SELECT id FROM mirror.order")
 }
 
+func TestRehearsalLeavesTheTablesOfAStoppedMirror(t *testing.T) {
+	w := newWorld(t, 1, twoKinds)
+	backups, restored := t.TempDir(), t.TempDir()
+	w.writ("backup", "create", "--unencrypted", "--to", backups, "--share", "100")
+	w.put("late", &testingv1.Order{})
+	w.expectOnce(0, "", "--kind", "order")
+
+	w.writ("backup", "restore", "--from", backups, "--id", "n1", "--dir", restored)
+	rehearsal := *w
+	rehearsal.at = nodetest.Start(t, 1, twoKinds, func(c *node.Config) { c.Dir = restored }).Addresses("n1")
+	rehearsal.expectOnce(1, "has not replaced that", "--timeout", "1s", "--kind", "order")
+	w.expect("late", "SELECT id FROM mirror.order")
+}
+
 func TestSchemaBelongsToOneCluster(t *testing.T) {
 	w := newWorld(t, 1, twoKinds)
 	w.expectOnce(0, "", "--kind", "order")

@@ -8,6 +8,7 @@ import (
 	"writ/actors/internal/admission"
 	"writ/actors/internal/nanos"
 	"writ/internal/base/entityext"
+	"writ/internal/base/lineage"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -66,6 +67,10 @@ func (cmds *commands) outcome(c *admission.Call, o *outcome) {
 		return
 	}
 	if o.cancel && cmds.answerPending(c, o) || cmds.answerStored(c, o) {
+		return
+	}
+	if o.cancel && lineage.RefusesClients(cmds.a.cfg.Restore()) { // the old cluster may still execute the key
+		c.Refuse(errNotResumed())
 		return
 	}
 	if o.cancel {

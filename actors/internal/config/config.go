@@ -244,29 +244,21 @@ func (c *Config) WindowOf(def *entity.Definition) time.Duration {
 	return DefaultWindow
 }
 
-// Slack returns how far a command's issued_at may be ahead of the leader's clock: a quarter of the kind's
-// idempotency window. The limit is generous, because the leader's clock may be the wrong one.
-//
-// The limit must still stay well below the window. Once a command's key has expired, all commands with the
-// same or an earlier issued_at are refused as too old. If a command's issued_at could be almost a window
-// ahead, it would be close to the current time when the key expires, so new commands would be refused too.
-func (c *Config) Slack(def *entity.Definition) time.Duration { return c.WindowOf(def) / 4 }
-
-// Allowance returns how far a client's clock may be ahead without weakening deduplication. A command is
+// Allowance returns how far a command's issued_at may be ahead of the leader's clock. A command is
 // refused as too old if its issued_at is before the kind's key horizon (the time up to which keys may have
 // expired). A fast clock makes a command look newer than it is, so the horizon is moved later by the
 // allowance.
 //
 // For example, a client cancels a key, the cancellation expires, and then the delayed command arrives. The
-// command is still refused, provided that the client's clock is ahead by no more than the allowance.
+// command is still refused.
 func (c *Config) Allowance(def *entity.Definition) time.Duration {
-	return min(time.Minute, c.Slack(def))
+	return lineage.Allowance(c.WindowOf(def))
 }
 
 // SharedAllowance returns the smallest [Config.Allowance] (the tolerance for fast client clocks) of any kind.
 // It applies to idempotency keys that were stored before format 5, because their kinds are not known.
 func (c *Config) SharedAllowance() time.Duration {
-	allowance := time.Minute
+	allowance := lineage.MaxAllowance
 	for def := range c.Registry.All() {
 		allowance = min(allowance, c.Allowance(def))
 	}

@@ -146,7 +146,7 @@ func (r result) String() string {
 // call runs a command line in this process.
 func call(t *testing.T, args ...string) result {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute) // resuming a restored cluster takes one
 	defer cancel()
 	var out, errs bytes.Buffer
 	err := run(ctx, credentialsOf(t).Args(args...), account.Kinds(), streams{out: &out, err: &errs})

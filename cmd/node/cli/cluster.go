@@ -30,7 +30,8 @@ type clusterCommand struct {
 	Split   clusterSplitCommand   `cmd:"" calls:"node.v1.AdminService/Split" help:"Split shards while the cluster serves, cancel splits, or set when shards split automatically."`
 	Compact clusterCompactCommand `cmd:"" calls:"node.v1.AdminService/CompactReplica" help:"Rewrite the shard files while the cluster serves, to return free space to the file system."`
 	Recover clusterRecoverCommand `cmd:"" help:"Build a new cluster from the surviving data directories after a majority of nodes is permanently lost."`
-	Resume  clusterResumeCommand  `cmd:"" calls:"node.v1.AdminService/Resume" help:"Resume events, sinks and sources after a restore or a recovery."`
+	Resume  clusterResumeCommand  `cmd:"" calls:"node.v1.AdminService/Resume" help:"Make a restored or recovered cluster replace the old one: admit clients, and resume events, sinks, sources and timers."`
+	Stage   clusterStageCommand   `cmd:"" calls:"node.v1.AdminService/Stage" help:"Let a restored or recovered cluster execute commands without replacing the old one, for staging or a rehearsal."`
 	Upgrade clusterUpgradeCommand `cmd:"" calls:"node.v1.AdminService/Upgrade" help:"Activate the newest data format that all nodes support. After this, no node can be rolled back to the previous version."`
 }
 

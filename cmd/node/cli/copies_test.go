@@ -566,7 +566,7 @@ func TestBackupLocationHoldsOneHistory(t *testing.T) {
 	} {
 		virtual.Run(t, name, func(t *testing.T) {
 			l, n := newLab(t, 1)
-			create := []string{"backup", "create", "--unencrypted", "--to", t.TempDir(), "--full", "--keep"}
+			create := []string{"backup", "create", "--to", t.TempDir(), "--unencrypted", "--full", "--keep"}
 			l.writ(n[0], append(create, "2")...)
 			staging := l.snapshot(n[0])
 			staging.seeds = nil

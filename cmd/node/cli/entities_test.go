@@ -26,7 +26,7 @@ func testEntities(t *testing.T) {
 	}
 	lastWord := func(text string) string { return text[strings.LastIndexByte(text, ' ')+1:] }
 	cursor := lastWord(wants("entities watch --once", 0, "--cursor"))
-	for _, id := range []string{"a10", "a9", "b\x1b[2J\n"} {
+	for _, id := range []string{"a10", "a9", "b\x1b[2J\nx"} {
 		wants(`submit --key k --command writ.account.v1.Deposit --json {"amount_minor":5,"currency":"EUR"} --id `+id, 0, "")
 	}
 	wants("entities count --prefix a", 0, "2\n")

@@ -48,7 +48,7 @@ func TestEraseReceiversErrorTexts(t *testing.T) {
 	c.Kill("n1")
 	c.Restart("n1")
 	c.Quiesce()
-	writ("cluster", "compact", "--purge-log").says(t, 0, "error texts of the removed sink bank remain")
+	writ("cluster", "compact", "--purge-log").says(t, 1, "error texts of the removed sink bank remain")
 	if len(filesWith(t, dir, stored)) == 0 {
 		t.Fatal("the search misses the stored text")
 	}

@@ -140,16 +140,20 @@ type clusterResumeCommand struct {
 	target      `embed:""`
 	changeFlags `embed:""`
 	RepeatCalls bool          `help:"Make the calls that the old cluster may already have made, instead of parking them as unknown. They may take effect twice."`
-	Timers      bool          `help:"Release the timers now, even if lanes and sources have not caught up."`
-	Wait        time.Duration `default:"1m" help:"How long to wait for the shards to be replicated to all initial nodes, and for the timers to be released."`
+	HoldTimers  bool          `xor:"timers" help:"Keep the timers from firing, so that clients can first send what cancels overdue ones. To release them, resume again without this flag."`
+	Timers      bool          `xor:"timers" help:"Release the timers now, even if lanes and sources have not caught up."`
+	Wait        time.Duration `default:"1m" help:"How long to wait for the shards to be replicated to all initial nodes and for the old cluster to stop, and then for the timers to be released."`
 }
 
 const resumePoll = 200 * time.Millisecond
 
 func (c *clusterResumeCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
-	end, req := time.Now().Add(c.Wait), &nodev1.ResumeRequest{RepeatCalls: c.RepeatCalls, Timers: c.Timers}
+	end, req := time.Now().Add(c.Wait), &nodev1.ResumeRequest{RepeatCalls: c.RepeatCalls, Timers: c.Timers, HoldTimers: c.HoldTimers}
 	if c.DryRun {
 		return c.preview(ctx, std, req)
+	}
+	if s, err := c.cluster.Status(ctx); err == nil && lineage.Latest(s.GetMeta()).GetPaused() {
+		fmt.Fprintln(std.err, "resuming takes up to a minute, so that a client whose clock is ahead causes no duplicate")
 	}
 	res, err := admin.Resume(ctx, req)
 	for err != nil && adminclient.ReasonOf(status.Convert(err)) == client.ReasonNotExecuted && time.Now().Before(end) {
@@ -159,7 +163,8 @@ func (c *clusterResumeCommand) change(ctx context.Context, std streams, admin no
 	if err != nil {
 		return nil, err
 	}
-	for res.GetTimersHeld() && time.Now().Before(end) && ctx.Err() == nil {
+	end = time.Now().Add(c.Wait)
+	for res.GetTimersHeld() && !c.HoldTimers && time.Now().Before(end) && ctx.Err() == nil {
 		<-time.After(resumePoll)
 		// Ignore errors, because the cluster has already been resumed. Also ignore the status of a lagging
 		// node that still reports the cluster as paused.
@@ -199,6 +204,26 @@ func (c *clusterResumeCommand) preview(ctx context.Context, std streams, req *no
 		fmt.Fprintln(std.out, "timers would wait for", oneLine(res.GetWaitingFor()))
 	}
 	return res, nil
+}
+
+// clusterStageCommand makes a restored cluster a staging cluster.
+type clusterStageCommand struct {
+	target      `embed:""`
+	changeFlags `embed:""`
+}
+
+func (c *clusterStageCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
+	s, err := statusToPreview(ctx, c.cluster)
+	if err == nil && c.DryRun {
+		err = restore.Stage(s.GetMeta())
+	} else if err == nil {
+		_, err = admin.Stage(ctx, &nodev1.StageRequest{})
+	}
+	if err != nil {
+		return nil, err
+	}
+	_, err = fmt.Fprintf(std.out, "the cluster %s commands and events between entities; sinks, sources and timers stay paused\n", c.tense("executes", "would execute"))
+	return &nodev1.StageResponse{}, err
 }
 
 // warnOfHeldSagas warns if sagas are held, or if it cannot tell.
@@ -244,9 +269,12 @@ func restoredLine(s *nodev1.MetaState) string {
 		return ""
 	}
 	line := fmt.Sprintf("restored from cluster %s at %s, epoch %d", r.GetFormerClusterId(), exactly(time.Unix(0, r.GetRestoredAt())), r.GetEpoch())
-	if r.GetPaused() {
-		line += `; PAUSED: events, sinks, sources and timers wait for "writ cluster resume"`
-	} else if r.GetTimersHeld() {
+	switch {
+	case lineage.RefusesClients(r):
+		line += `; PAUSED: commands, events, sinks, sources and timers wait for "writ cluster resume"`
+	case r.GetPaused():
+		line += `; PAUSED: it takes commands, but has not replaced that cluster, and sinks, sources and timers wait for "writ cluster resume"`
+	case r.GetTimersHeld():
 		line += "; " + heldTimers(r.GetWaitingFor())
 	}
 	return line + "\n"

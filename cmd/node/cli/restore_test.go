@@ -125,7 +125,8 @@ func TestTimersWaitForWhatWouldCancelThem(t *testing.T) {
 		})
 		return []entity.Definer{k}
 	}
-	old, archive, topic := operate(t, 1, kinds), t.TempDir(), servers.Kafka(t, 1, "in")
+	brief := func(cfg *node.Config) { cfg.Window, cfg.RetryHorizon = 8*time.Second, time.Second } // resuming waits for a quarter of it
+	old, archive, topic := operate(t, 1, kinds, brief), t.TempDir(), servers.Kafka(t, 1, "in")
 	old.define("sources", fmt.Sprintf(`{"in": {"kafka": {"brokers": [%q], "topic": "in"}, "routes": {"*": {"kind": "order", "command": "writ.testing.v1.Act"}}}}`, topic.ListenAddrs()[0]))
 	for _, id := range []string{"paid", "unpaid"} {
 		entitytest.Call(t, old.Client(), act, id, &testingv1.Act{What: "placed"})
@@ -174,7 +175,7 @@ func testOldClusterIsFenced(t *testing.T) {
 	if _, err := r.Client().Submit(t.Context(), "account", "x", "k", euro, client.SubmitOptions{IssuedAt: issued}); !strings.Contains(fmt.Sprint(err), "EXPIRED") {
 		t.Errorf("a command from between restore and resume: %v", err)
 	}
-	// A file's lines are new unless they say when they were issued.
+	// A file that was issued after the fence time is new.
 	file := filepath.Join(t.TempDir(), "commands")
 	const line = `{"kind":"account","id":"x","key":"%s","command":{"@type":"writ.account.v1.Deposit","%[1]s":1}}`
 	noError(t, os.WriteFile(file, fmt.Appendf(nil, line, "amount_minor"), 0o600))
@@ -312,7 +313,7 @@ func testBackupOfLanesThatDisagree(t *testing.T) {
 	r.Audit()
 }
 
-// The event waits at the backup, with the time of a client whose clock is five minutes ahead.
+// The event waits at the backup, with the time of a client whose clock is 50 seconds ahead.
 func TestWaitingEventFromAClockAhead(t *testing.T) { virtual.Test(t, testWaitingEventFromAClockAhead) }
 
 func testWaitingEventFromAClockAhead(t *testing.T) {
@@ -320,7 +321,7 @@ func testWaitingEventFromAClockAhead(t *testing.T) {
 	old, archive := operate(t, 1, payerKinds, secrets), t.TempDir()
 	old.define("sinks", `{"cash": {"http": {"url": "secret:processor", "unknown": "park"}}}`)
 	old.writ("lanes", "pause", "--destination", "payer", "--yes")
-	_, err := old.Client().Submit(t.Context(), "payer", "x", "k", &testingv1.Act{What: "event pay", Text: "cash", ToKind: "cash"}, client.SubmitOptions{IssuedAt: time.Now().Add(5 * time.Minute)})
+	_, err := old.Client().Submit(t.Context(), "payer", "x", "k", &testingv1.Act{What: "event pay", Text: "cash", ToKind: "cash"}, client.SubmitOptions{IssuedAt: time.Now().Add(50 * time.Second)})
 	noError(t, err)
 	old.backUp(archive)
 	dir, _ := restoreBackup(t, archive)

@@ -210,7 +210,7 @@ func (l *lostCluster) restore(t *testing.T, seed uint64, backup string) (replays
 			continue
 		}
 		if p.ToKind == "card" { // as from a client that has forgotten its first attempt, or whose clock is ahead
-			p.issued = time.Now().Add(time.Duration(random.IntN(2)) * 5 * time.Minute)
+			p.issued = time.Now().Add(time.Duration(random.IntN(2)) * 50 * time.Second)
 		}
 		_, err := r.Client().Submit(t.Context(), "payer", p.Text, p.Text, p.Act, client.SubmitOptions{IssuedAt: p.issued})
 		if e, ok := errors.AsType[*client.Error](err); err != nil && (!ok || e.Reason != client.ReasonExpired || p.ToKind == "card") {
@@ -271,6 +271,9 @@ func TestASinkFunctionKeepsItsKeysAcrossRestores(t *testing.T) {
 			}
 			archive = t.TempDir() // the second restore is from a backup of the first
 			c.backUp(archive)
+			if restores > 0 {
+				c.writ("cluster", "stage")
+			}
 			pay("later")
 			if restores > 0 {
 				c.writ("cluster", "resume", "--wait", "0s")

@@ -38,11 +38,10 @@ What clients must know:
 - Retrying one of the keys counted above returns its stored outcome.
 - Any other key issued before "writ cluster resume" is EXPIRED: its outcome is unknown.
 - If such a command is sent with a later issued_at, or with none, it is executed, possibly for the second time.
-  A client whose clock is ahead sends a later issued_at.
 - Entity versions may have decreased: read them again.
 
 What only you can fence:
-- Old nodes exit for good when they contact the new cluster. A majority of them that does not keeps serving.
+- Old nodes exit for good when they contact the resumed cluster. A majority of them that does not keeps serving.
 - If you cannot make sure that they are stopped, change the secrets of the sinks at their receivers,
   and give clients new tokens that only the new nodes accept.
 

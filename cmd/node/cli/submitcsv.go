@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"writ/actors/client"
 	"writ/internal/base/commandjson"

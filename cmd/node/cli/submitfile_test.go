@@ -78,7 +78,7 @@ func TestCommandFiles(t *testing.T) {
 		}, map[string]string{"rosa": "100", "tilda": "0"}},
 		{"rejected.jsonl", exitcode.Rejected, []string{"executed 0, replayed 1, rejected 2, failed 1", "(replayed: decided "}, nil},
 		{"points.jsonl", exitcode.Refused, []string{"line 1: ", `not "2.000"`, "line 2: ", `not "31.00"`, "line 3: ", `not "7,25"`, "line 4: ", `not "1.5e3"`}, map[string]string{"ursel": "0"}},
-		{"no-time.jsonl", 0, []string{"executed 1"}, map[string]string{"viktor": "200"}},
+		{"no-time.jsonl", 0, []string{"executed 2"}, map[string]string{"viktor": "200"}},
 		{"times.jsonl", exitcode.Refused, []string{"line 1: ", "line 2: ", "line 3: ", "line 4: ", "write it as 2026-01-05T10:00:00Z"}, map[string]string{"wanda": "0"}},
 		{"key-twice.jsonl", exitcode.Refused, []string{"line 3: it has the key of line 1, for the same entity and command"}, map[string]string{"xaver": "0", "yola": "0"}},
 		{"names.jsonl", exitcode.Refused, []string{"lines 2 and 3: the id begins or ends with white space", "warning: line 5: ", "Unicode normalization form"}, map[string]string{"zeno": "0"}},

@@ -11,7 +11,7 @@ func TestMistypedSubcommands(t *testing.T) {
 		"status":         `mean "writ cluster status" or`,
 		"Stauts --json":  `mean "writ cluster status" or`,
 		"restore":        `mean "writ backup restore"?`,
-		"init shop":      `mean "writ new" or "writ security init"?`,
+		"init shop":      `mean "writ cluster init" or "writ new" or "writ security init"?`,
 		"cluster health": `mean "writ health"?`,
 		"sinks ls":       `mean "writ sinks list"?`,
 		"sinks status":   "the subcommands are",

@@ -27,7 +27,7 @@ func testAddTokens(t *testing.T) {
 	noError(t, os.WriteFile(tokens, secured.Hashed(fmt.Sprintf(table, "")), 0o600))
 	hasTokens := map[string]bool{}
 	c := newCluster(t, 3, func(cfg *node.Config) {
-		cfg.GossipKey = strings.Repeat("A", 32)
+		cfg.GossipKey, cfg.ForgetTokens = strings.Repeat("A", 32), true
 		if hasTokens[cfg.ID] {
 			cfg.Tokens = tokens
 		}

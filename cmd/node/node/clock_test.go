@@ -114,7 +114,7 @@ func TestCorrectedClockShortensNoDelay(t *testing.T) {
 				go func() {
 					ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 					defer cancel()
-					if _, err := cl.Submit(ctx, "order", id, "k", wrapperspb.String("set"), client.SubmitOptions{}); err != nil {
+					if _, err := cl.Submit(ctx, "order", id, "k", wrapperspb.String("set"), client.SubmitOptions{IssuedAt: time.Now().Add(-time.Hour)}); err != nil {
 						t.Error(err)
 					}
 					ended <- time.Now()

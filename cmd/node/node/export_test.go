@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"writ/internal/base/task"
+	"writ/internal/node/telemetry"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -34,6 +35,9 @@ func (n *Node) Current() bool { return n.local.Parts() != nil && n.local.Parts()
 
 // Registry returns the registry of the node's metrics.
 func (n *Node) Registry() *prometheus.Registry { return n.metrics.Registry }
+
+// TenantLoad returns the collector that the node adds to its registry for each request.
+func (n *Node) TenantLoad() prometheus.Collector { return telemetry.TenantLoad{Tenants: n.tenants} }
 
 // SetJoinSize changes verify.Config.JoinSize between two audits.
 func (n *Node) SetJoinSize(size int) { n.auditor.JoinSize = size }

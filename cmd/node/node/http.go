@@ -9,7 +9,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"writ/internal/api/gateway"
 	"writ/internal/api/httpapi"
 	"writ/internal/base/fault"
 	"writ/internal/node/telemetry"
@@ -47,10 +46,10 @@ func healthHandler(readiness func() Readiness, started, needsRestart func() bool
 
 // metricsHandler serves the metrics. If the node has tokens, only operators see the names of tenants, and a request
 // without a token gets their sum.
-func (n *Node) metricsHandler(api *httpapi.API, tenants *gateway.TenantService) http.Handler {
+func (n *Node) metricsHandler(api *httpapi.API) http.Handler {
 	serve := func(summed bool) http.Handler {
 		load := prometheus.NewRegistry()
-		load.MustRegister(telemetry.TenantLoad{Tenants: tenants, Summed: summed})
+		load.MustRegister(telemetry.TenantLoad{Tenants: n.tenants, Summed: summed})
 		return promhttp.HandlerFor(prometheus.Gatherers{n.metrics.Registry, load}, promhttp.HandlerOpts{})
 	}
 	if n.cfg.Tokens == "" {

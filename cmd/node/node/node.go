@@ -66,6 +66,7 @@ type Node struct {
 	catalog   *query.Service
 	jobs      *jobs.Service
 	lists     *gateway.CatalogService
+	tenants   *gateway.TenantService
 	web       web
 	workers   *remote.Pool
 
@@ -314,8 +315,8 @@ func (n *Node) openGateway() (err error) {
 		return err
 	}
 	if n.server, err = gateway.NewServer(gateway.ServerConfig{
-		Position: n.local.Position,
-		Entity:   n.entities, Node: nodes, Mesh: n.local.Mesh, Observe: n.metrics.ObserveGRPC, Credentials: n.keys.Credentials, Secret: n.keys.Secret, AuditLog: n.auditLog, Limits: limits, Logger: n.log,
+		Position: n.local.Position, Resumed: n.local.Resumed,
+		Entity: n.entities, Node: nodes, Mesh: n.local.Mesh, Observe: n.metrics.ObserveGRPC, Credentials: n.keys.Credentials, Secret: n.keys.Secret, AuditLog: n.auditLog, Limits: limits, Logger: n.log,
 	}); err != nil {
 		return err
 	}

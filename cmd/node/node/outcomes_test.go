@@ -171,7 +171,7 @@ func TestOutcomeTable(t *testing.T) {
 		t.Errorf("an equal message in other bytes: %v, want a replay", got)
 	}
 	future := act("future", "ok", nil)
-	future.IssuedAt = timestamppb.New(time.Now().Add(7 * time.Hour)) // more than a quarter of the kind's window
+	future.IssuedAt = timestamppb.New(time.Now().Add(2 * time.Minute)) // more than the allowance
 	if got := do(future); got.code != codes.InvalidArgument || got.reason != "INVALID" {
 		t.Errorf("issued in seven hours: %v", got)
 	}

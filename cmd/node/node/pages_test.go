@@ -37,7 +37,8 @@ var (
 // allMetrics starts a node and returns Writ's metrics by name, including those that have no series yet.
 func allMetrics(t *testing.T) map[string]metric {
 	t.Helper()
-	registry := newCluster(t, 1, nil).nodes["n1"].Registry()
+	n := newCluster(t, 1, nil).nodes["n1"]
+	registry := n.Registry()
 	described := make(chan *prometheus.Desc)
 	go func() {
 		registry.Describe(described)
@@ -64,6 +65,7 @@ func allMetrics(t *testing.T) map[string]metric {
 	for metric := range nodev1.Series_Metric_name {
 		used.Application.Series(appmetrics.Key{Metric: nodev1.Series_Metric(metric)})
 	}
+	used.Registry.MustRegister(n.TenantLoad())
 	addGathered(t, used.Registry, metrics)
 	return metrics
 }

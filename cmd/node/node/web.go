@@ -106,7 +106,8 @@ func (n *Node) openWeb(health *http.ServeMux) error {
 	})
 	n.metrics.CollectWorkers(n.workers, n.apps)
 	n.cfg.Web.serveProfiles(health, api)
-	health.Handle("GET /metrics", n.metricsHandler(api, n.openTenants(api.Connections())))
+	n.openTenants(api.Connections())
+	health.Handle("GET /metrics", n.metricsHandler(api))
 	shared, own := n.cfg.apiPlace()
 	first, hooks := httpapi.Port{Commands: shared, Other: health}, httpapi.Port{Webhooks: n.sources}
 	if n.cfg.Web.Hooks == "" {

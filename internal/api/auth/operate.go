@@ -34,6 +34,7 @@ var operateMethods = map[string]bool{ //nolint:gochecknoglobals // a constant ta
 	nodev1.AdminService_EraseCallReasons_FullMethodName: true,
 	nodev1.AdminService_PurgeLog_FullMethodName:         true,
 	nodev1.AdminService_Init_FullMethodName:             true,
+	nodev1.AdminService_Stage_FullMethodName:            true,
 	nodev1.AdminService_Upgrade_FullMethodName:          true,
 	nodev1.AdminService_Resume_FullMethodName:           true,
 

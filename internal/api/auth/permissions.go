@@ -175,6 +175,7 @@ var permissions = map[string]Permission{ //nolint:gochecknoglobals // a constant
 	nodev1.AdminService_PurgeLog_FullMethodName:          ManageCluster,
 	nodev1.AdminService_DeleteEntities_FullMethodName:    ManageCluster,
 	nodev1.AdminService_Init_FullMethodName:              ManageCluster,
+	nodev1.AdminService_Stage_FullMethodName:             ManageCluster,
 	nodev1.AdminService_Upgrade_FullMethodName:           ManageCluster,
 	nodev1.AdminService_Resume_FullMethodName:            ManageCluster,
 	nodev1.AdminService_Deploy_FullMethodName:            Deploy,

@@ -21,10 +21,13 @@ const clientMethods = "/writ.v1."
 // it. Its interceptors send clients this cluster's epoch, a number that each restore increases, and refuse a
 // call whose header shows a later epoch. They do not remember the epochs that clients send, so that one
 // client cannot take a node out of service.
-type epochFence func() lineage.Position
+type epochFence struct {
+	position func() lineage.Position
+	resumed  func() bool
+}
 
 func (f epochFence) options() []grpc.ServerOption {
-	if f == nil {
+	if f.position == nil {
 		return nil
 	}
 	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(f.unary), grpc.ChainStreamInterceptor(f.stream)}
@@ -55,7 +58,7 @@ func (f epochFence) check(ctx context.Context, method string) error {
 		return nil
 	}
 	for _, text := range metadata.ValueFromIncomingContext(ctx, lineage.Header) {
-		if seen := lineage.Parse(text); seen.Replaces(f()) {
+		if seen := lineage.Parse(text); seen.Replaces(f.position()) {
 			return grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "this node's cluster was replaced by a restored one (epoch %d) that has already answered this client: stop the node, or restart the client if that restore was abandoned", seen.Epoch))
 		}
 	}
@@ -63,7 +66,7 @@ func (f epochFence) check(ctx context.Context, method string) error {
 }
 
 func (f epochFence) announce(ctx context.Context, method string) {
-	if own := f(); own.Epoch > 0 && strings.HasPrefix(method, clientMethods) {
+	if own := f.position(); own.Epoch > 0 && (f.resumed == nil || f.resumed()) && strings.HasPrefix(method, clientMethods) {
 		_ = grpc.SetHeader(ctx, metadata.Pairs(lineage.Header, own.String())) // fails only if the call has ended
 	}
 }

@@ -57,6 +57,8 @@ type ServerConfig struct {
 	// Position returns the cluster's epoch, which each restore increases, and its lineage: the id of the
 	// original cluster, before any restore. It may be nil.
 	Position func() lineage.Position
+	// Resumed reports whether clients are told that position. They then turn away from earlier clusters. Nil means true.
+	Resumed func() bool
 }
 
 // Server is a node's gRPC port: client API, node service, health and reflection.
@@ -82,7 +84,7 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	cfg.Entity.stopping, cfg.Entity.observe = stopping, cfg.Observe
 	cfg.Node.gate.ShareRetries(cfg.Entity.gate)
 	s := &Server{
-		grpc:         grpc.NewServer(slices.Concat(cfg.Observe.options(), options(cfg), epochFence(cfg.Position).options())...),
+		grpc:         grpc.NewServer(slices.Concat(cfg.Observe.options(), options(cfg), epochFence{cfg.Position, cfg.Resumed}.options())...),
 		health:       health.NewServer(),
 		connections:  cfg.Entity.NewConnections(),
 		clients:      cfg.Entity.gate,

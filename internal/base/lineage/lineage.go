@@ -3,9 +3,19 @@ package lineage
 import (
 	"strconv"
 	"strings"
+	"time"
 
 	nodev1 "writ/proto/writ/node/v1"
 )
+
+// Allowance returns how far a client's clock may be ahead, for a kind with the given idempotency window.
+//
+// It must stay well below the window. Once a command's key has expired, all commands with the same or an earlier
+// issued_at are refused as too old. If that time could be almost a window ahead, new commands would be refused too.
+func Allowance(window time.Duration) time.Duration { return min(MaxAllowance, window/4) }
+
+// MaxAllowance is the [Allowance] of any window of four minutes or more. Resuming a restored cluster takes that long.
+const MaxAllowance = time.Minute
 
 // Latest returns the restore that created a cluster, or nil if the cluster started empty.
 func Latest(s *nodev1.MetaState) *nodev1.Restore {
@@ -21,6 +31,9 @@ func Latest(s *nodev1.MetaState) *nodev1.Restore {
 func FenceTime(r *nodev1.Restore) int64 {
 	return max(r.GetRestoredAt(), r.GetResumedAt())
 }
+
+// RefusesClients reports whether a restored cluster takes no client's command yet. The old one may still be running.
+func RefusesClients(r *nodev1.Restore) bool { return r.GetPaused() && r.GetRefusesClients() }
 
 // TimersHeld reports whether the timers of a restored cluster must not fire yet. It is also true while the
 // restored cluster is paused, because older releases set only the Paused flag.

@@ -43,7 +43,8 @@ func ReleaseTimers(ctx context.Context, n *localnode.Node, backlog Backlog) {
 		switch state := meta.State(); {
 		case len(state.GetShards()) > 0 && !lineage.TimersHeld(lineage.Latest(state)):
 			return
-		case !lineage.Latest(state).GetTimersHeld() || meta.Leader() != n.ID:
+		case !lineage.Latest(state).GetTimersHeld() || lineage.Latest(state).GetOperatorHoldsTimers() || meta.Leader() != n.ID:
+			through, clean = 0, 0
 			continue
 		}
 		waiting := firstBacklog(ctx, n, backlog, through)
@@ -56,9 +57,11 @@ func ReleaseTimers(ctx context.Context, n *localnode.Node, backlog Backlog) {
 			clean++
 		}
 		_ = meta.Update(ctx, func(state *nodev1.MetaState) error { // after a failure, the next pass tries again
-			if r := lineage.Latest(state); clean >= cleanPasses {
+			switch r := lineage.Latest(state); {
+			case r.GetOperatorHoldsTimers():
+			case clean >= cleanPasses:
 				r.TimersHeld, r.WaitingFor = false, ""
-			} else if r.GetTimersHeld() {
+			case r.GetTimersHeld():
 				r.WaitingFor = cmp.Or(waiting, r.GetWaitingFor())
 			}
 			return nil

@@ -9,7 +9,6 @@ import (
 
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/sharding/cluster"
 )
 
 // AllLed reports whether every group has a known leader, and this node executes calls in each shard that it
@@ -202,7 +201,7 @@ func (n *Node) needed(p *Parts) (leaders, voters []string) {
 // splitBrain describes another cluster that uses this cluster's name, or returns "" if there is none. The two
 // share no data and no idempotency keys, so a retry could execute in both. A node cannot tell which cluster
 // is the right one. splitBrain ignores a cluster with fewer nodes than this one, so that a small cluster
-// cannot take down a large one.
+// cannot take down a large one. Of a cluster and a copy that was restored from it, only the copy is affected.
 func (n *Node) splitBrain() string {
 	self, own := n.Gossip.Self().ClusterID, 0
 	for _, m := range n.Gossip.Members() {
@@ -212,11 +211,11 @@ func (n *Node) splitBrain() string {
 	}
 	foreign := n.Gossip.ForeignNodes()
 	for _, id := range slices.Sorted(maps.Keys(foreign)) {
-		if names := foreign[id]; len(names) >= own && !cluster.Replaces(self, id) && !n.hasReplaced(id) {
+		if names := foreign[id]; len(names) >= own && !n.isFormer(id) && !n.isUnresumedCopy(id) {
 			return fmt.Sprintf("split brain: this node belongs to cluster %s, but %s to cluster %s, which has the same name: keep one cluster, and start the nodes of the other on empty directories with --join", self, strings.Join(names, ", "), id)
 		}
 	}
-	return ""
+	return n.FormerMajority()
 }
 
 // shardReason returns why this node's replica of a shard is not ready. It returns "" if the replica is ready,

@@ -1,7 +1,10 @@
 package localnode
 
 import (
+	"fmt"
+	"maps"
 	"slices"
+	"strings"
 
 	"writ/internal/base/lineage"
 	nodev1 "writ/proto/writ/node/v1"
@@ -28,10 +31,32 @@ func (n *Node) AnnounceResumed() error {
 	return n.Gossip.SetPosition(lineage.Of(state).String())
 }
 
-// hasReplaced reports whether this cluster has taken over from the cluster with the given id. That means that
-// it was restored from that cluster, and that an operator has ended the pause that follows a restore.
-func (n *Node) hasReplaced(id string) bool {
-	return slices.ContainsFunc(n.MetaState().GetRestores(), func(r *nodev1.Restore) bool { return r.GetFormerClusterId() == id && !r.GetPaused() })
+// Resumed reports whether the cluster may make clients and nodes turn away from those that it was restored from.
+func (n *Node) Resumed() bool { return !lineage.Latest(n.MetaState()).GetPaused() }
+
+// isFormer reports whether the other cluster with the given id is one that this cluster replaces when it is resumed.
+func (n *Node) isFormer(id string) bool {
+	return n.Position().Replaces(lineage.Parse(n.Gossip.ForeignPosition(id))) ||
+		slices.ContainsFunc(n.MetaState().GetRestores(), func(r *nodev1.Restore) bool { return r.GetFormerClusterId() == id })
+}
+
+// FormerMajority describes a majority of the old cluster that still gossips under the name of this one, which is
+// restored and not resumed. It returns "" if there is none.
+func (n *Node) FormerMajority() string {
+	r, foreign := lineage.Latest(n.MetaState()), n.Gossip.ForeignNodes()
+	for _, id := range slices.Sorted(maps.Keys(foreign)) {
+		if names := foreign[id]; r.GetPaused() && n.isFormer(id) && len(names) > int(r.GetFormerNodes()/2) {
+			return fmt.Sprintf("the old cluster %s is still running on %s: stop it, or for a rehearsal, start the restored nodes with another --cluster name",
+				id, strings.Join(names, ", "))
+		}
+	}
+	return ""
+}
+
+// isUnresumedCopy reports whether the other cluster with the given id was restored, and has not been resumed. It then
+// replaces nobody.
+func (n *Node) isUnresumedCopy(id string) bool {
+	return cluster.IsRestoredID(id) && n.Gossip.ForeignPosition(id) == ""
 }
 
 // CheckReplaced returns an error if gossip shows that this node's cluster has been replaced by one that was
@@ -39,7 +64,7 @@ func (n *Node) hasReplaced(id string) bool {
 // kept running, both clusters could execute the same command.
 func (n *Node) CheckReplaced() error {
 	for id := range n.Gossip.ForeignNodes() {
-		if cluster.Replaces(id, n.ClusterID()) || lineage.Parse(n.Gossip.ForeignPosition(id)).Replaces(n.Position()) {
+		if lineage.Parse(n.Gossip.ForeignPosition(id)).Replaces(n.Position()) {
 			return n.Identity.NoteReplaced(id)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/grpcerr"
+	"writ/internal/base/lineage"
 	"writ/internal/node/localnode"
 	"writ/internal/services/schemaguard"
 	nodev1 "writ/proto/writ/node/v1"
@@ -46,7 +47,7 @@ func (a *admin) GetSchemaHistory(ctx context.Context, req *nodev1.GetSchemaHisto
 		return nil, grpcerr.ToStatus(err)
 	}
 	state := a.node.MetaState()
-	res := &nodev1.GetSchemaHistoryResponse{History: proto.CloneOf(h.Stored()), Format: state.GetActiveFormat()}
+	res := &nodev1.GetSchemaHistoryResponse{History: proto.CloneOf(h.Stored()), Format: state.GetActiveFormat(), Unresumed: lineage.Latest(state).GetPaused()}
 	for _, restore := range state.GetRestores() {
 		res.ClusterIds = append(res.ClusterIds, restore.GetFormerClusterId())
 	}

@@ -1,24 +1,66 @@
 package server
 
 import (
+	"cmp"
 	"context"
+	"time"
 
 	"writ/actors/entity"
+	"writ/internal/base/lineage"
+	"writ/internal/base/util/pause"
 	"writ/internal/node/localnode"
 	"writ/internal/services/backup/restore"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
+// Stage implements AdminService.
+func (a *admin) Stage(ctx context.Context, req *nodev1.StageRequest) (*nodev1.StageResponse, error) {
+	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.Stage, func(p *localnode.Parts) (*nodev1.StageResponse, error) {
+		return &nodev1.StageResponse{}, p.Meta.Update(ctx, restore.Stage)
+	})
+}
+
+// checkResumable returns an error while a restored cluster lacks replicas, or the old cluster is running.
+func (a *admin) checkResumable(ctx context.Context, p *localnode.Parts) error {
+	status, err := a.Status(ctx, &nodev1.StatusRequest{})
+	if err != nil {
+		return err
+	}
+	reason := a.node.FormerMajority()
+	for _, s := range status.GetShards() {
+		reason = cmp.Or(reason, p.UnderReplicated(s.GetShard(), len(s.GetVoters())))
+	}
+	if reason != "" {
+		return entity.Errorf(entity.NotExecuted, "%s", reason)
+	}
+	return nil
+}
+
+// outwaitFastClocks waits until the present is later than every issued_at that the old cluster can have accepted,
+// provided that it had stopped when the call began.
+func (a *admin) outwaitFastClocks(ctx context.Context, p *localnode.Parts) error {
+	if err := a.checkResumable(ctx, p); err != nil {
+		return err
+	}
+	longest := time.Duration(p.Meta.State().GetContract().GetWindow())
+	for def := range a.node.Registry.All() {
+		longest = max(longest, p.Window(def.Name()))
+	}
+	if !pause.For(ctx, lineage.Allowance(longest)) {
+		return entity.Errorf(entity.NotExecuted, "the call has ended before the cluster was resumed")
+	}
+	return a.checkResumable(ctx, p)
+}
+
 // Resume implements AdminService.
 func (a *admin) Resume(ctx context.Context, req *nodev1.ResumeRequest) (*nodev1.ResumeResponse, error) {
 	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.Resume, func(p *localnode.Parts) (res *nodev1.ResumeResponse, err error) {
-		status, err := a.Status(ctx, &nodev1.StatusRequest{})
-		if err != nil {
-			return nil, err
+		if len(p.Meta.State().GetShards()) == 0 { // it cannot tell yet whether it must wait
+			return nil, a.node.ErrNotFormed()
 		}
-		for _, s := range status.GetShards() {
-			if reason := p.UnderReplicated(s.GetShard(), len(s.GetVoters())); reason != "" {
-				return nil, entity.Errorf(entity.NotExecuted, "%s", reason)
+		if p.Restore().GetPaused() {
+			if err := a.outwaitFastClocks(ctx, p); err != nil {
+				return nil, err
 			}
 		}
 		err = p.Meta.Update(ctx, func(s *nodev1.MetaState) error {

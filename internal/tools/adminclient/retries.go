@@ -56,7 +56,7 @@ func changes(req any) bool {
 	case *nodev1.RepairEntityRequest:
 		return req.IfVersion != nil
 	case *nodev1.SetNodeStateRequest, *nodev1.MoveShardRequest, *nodev1.SplitRequest, *nodev1.UpgradeRequest,
-		*nodev1.ResumeRequest, *nodev1.SetContractRequest, *nodev1.PauseDestinationRequest,
+		*nodev1.ResumeRequest, *nodev1.StageRequest, *nodev1.SetContractRequest, *nodev1.PauseDestinationRequest,
 		*nodev1.ChangeTimerRequest, *nodev1.DeleteEntitiesRequest, *sourcev1.RetryRequest, *sourcev1.SeekRequest:
 		return true
 	}

@@ -150,6 +150,11 @@ func owned(from origin, cursor string) error {
 	return fmt.Errorf("%w from the cluster %s, and not from %s: stop one of the two, or choose another --schema", errOwned, query.ClusterOf(cursor), from.id())
 }
 
+func unresumed(from origin, cursor string) error {
+	return fmt.Errorf(`%w from the cluster %s, and the restored cluster %s has not replaced that: choose another --schema for a rehearsal, or run "writ cluster resume"`,
+		errOwned, query.ClusterOf(cursor), from.id())
+}
+
 // heartbeat shows that this mirror reaches its cluster, on those of its tables that do not commit, as behind a lock.
 func (d *database) heartbeat(ctx context.Context, from origin, kinds []string) error {
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)

@@ -159,6 +159,9 @@ func (t *table) open(ctx context.Context, unusable string, first func(context.Co
 		if !t.kind.origin.mayWrite(t.at.cursor, t.at.marks.Lineage) {
 			return t.db.unrelated(t.kind.origin, t.at.cursor, t.kind.name)
 		}
+		if t.kind.origin.isForeign(last) && t.kind.unresumed {
+			return unresumed(t.kind.origin, last)
+		}
 		if t.kind.origin.isForeign(last) && !t.db.isAbandoned(t.kind.name, t.at.activity) {
 			return owned(t.kind.origin, last)
 		}

@@ -4504,7 +4504,9 @@ type GetSchemaHistoryResponse struct {
 	// The cluster's active format.
 	Format uint32 `protobuf:"varint,2,opt,name=format,proto3" json:"format,omitempty"`
 	// The ids of the clusters that this one was restored from, the oldest first, and then its own.
-	ClusterIds    []string `protobuf:"bytes,3,rep,name=cluster_ids,json=clusterIds,proto3" json:"cluster_ids,omitempty"`
+	ClusterIds []string `protobuf:"bytes,3,rep,name=cluster_ids,json=clusterIds,proto3" json:"cluster_ids,omitempty"`
+	// The cluster was restored, and has not been resumed.
+	Unresumed     bool `protobuf:"varint,4,opt,name=unresumed,proto3" json:"unresumed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4558,6 +4560,13 @@ func (x *GetSchemaHistoryResponse) GetClusterIds() []string {
 		return x.ClusterIds
 	}
 	return nil
+}
+
+func (x *GetSchemaHistoryResponse) GetUnresumed() bool {
+	if x != nil {
+		return x.Unresumed
+	}
+	return false
 }
 
 // KindRecord is how format 5 stores the schema of a compiled kind.
@@ -10177,12 +10186,13 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"3\n" +
 	"\x17GetSchemaHistoryRequest\x12\x18\n" +
-	"\acurrent\x18\x01 \x01(\bR\acurrent\"\x8a\x01\n" +
+	"\acurrent\x18\x01 \x01(\bR\acurrent\"\xa8\x01\n" +
 	"\x18GetSchemaHistoryResponse\x125\n" +
 	"\ahistory\x18\x01 \x01(\v2\x1b.writ.node.v1.SchemaHistoryR\ahistory\x12\x16\n" +
 	"\x06format\x18\x02 \x01(\rR\x06format\x12\x1f\n" +
 	"\vcluster_ids\x18\x03 \x03(\tR\n" +
-	"clusterIds\"\xbf\x02\n" +
+	"clusterIds\x12\x1c\n" +
+	"\tunresumed\x18\x04 \x01(\bR\tunresumed\"\xbf\x02\n" +
 	"\n" +
 	"KindRecord\x120\n" +
 	"\x06schema\x18\x01 \x01(\v2\x18.writ.node.v1.KindSchemaR\x06schema\x12\x1a\n" +
@@ -10656,7 +10666,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"ShardSagas\x12\x1f.writ.node.v1.ShardSagasRequest\x1a\x1f.writ.node.v1.ListSagasResponse\x12U\n" +
 	"\fCountWaiting\x12!.writ.node.v1.CountWaitingRequest\x1a\".writ.node.v1.CountWaitingResponse\x12X\n" +
-	"\rSourceBacklog\x12\".writ.node.v1.SourceBacklogRequest\x1a#.writ.node.v1.SourceBacklogResponse2\xe9\x1a\n" +
+	"\rSourceBacklog\x12\".writ.node.v1.SourceBacklogRequest\x1a#.writ.node.v1.SourceBacklogResponse2\xab\x1b\n" +
 	"\fAdminService\x12C\n" +
 	"\x06Status\x12\x1b.writ.node.v1.StatusRequest\x1a\x1c.writ.node.v1.StatusResponse\x12O\n" +
 	"\n" +
@@ -10672,7 +10682,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\bPurgeLog\x12\x1d.writ.node.v1.PurgeLogRequest\x1a\x1e.writ.node.v1.PurgeLogResponse\x12R\n" +
 	"\vReserveStop\x12 .writ.node.v1.ReserveStopRequest\x1a!.writ.node.v1.ReserveStopResponse\x12=\n" +
 	"\x04Init\x12\x19.writ.node.v1.InitRequest\x1a\x1a.writ.node.v1.InitResponse\x12F\n" +
-	"\aUpgrade\x12\x1c.writ.node.v1.UpgradeRequest\x1a\x1d.writ.node.v1.UpgradeResponse\x12C\n" +
+	"\aUpgrade\x12\x1c.writ.node.v1.UpgradeRequest\x1a\x1d.writ.node.v1.UpgradeResponse\x12@\n" +
+	"\x05Stage\x12\x1a.writ.node.v1.StageRequest\x1a\x1b.writ.node.v1.StageResponse\x12C\n" +
 	"\x06Resume\x12\x1b.writ.node.v1.ResumeRequest\x1a\x1c.writ.node.v1.ResumeResponse\x12R\n" +
 	"\vSetContract\x12 .writ.node.v1.SetContractRequest\x1a!.writ.node.v1.SetContractResponse\x12X\n" +
 	"\rAuditFindings\x12\".writ.node.v1.AuditFindingsRequest\x1a#.writ.node.v1.AuditFindingsResponse\x12R\n" +
@@ -10917,31 +10928,33 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	(*v13.Saga)(nil),                  // 190: writ.app.v1.Saga
 	(*SearchRequest)(nil),             // 191: writ.node.v1.SearchRequest
 	(*SplitRequest)(nil),              // 192: writ.node.v1.SplitRequest
-	(*ResumeRequest)(nil),             // 193: writ.node.v1.ResumeRequest
-	(*ChangeSagaRequest)(nil),         // 194: writ.node.v1.ChangeSagaRequest
-	(*RepairEntityRequest)(nil),       // 195: writ.node.v1.RepairEntityRequest
-	(*DeployRequest)(nil),             // 196: writ.node.v1.DeployRequest
-	(*CheckAppRequest)(nil),           // 197: writ.node.v1.CheckAppRequest
-	(*ListAppsRequest)(nil),           // 198: writ.node.v1.ListAppsRequest
-	(*ListDefinitionsRequest)(nil),    // 199: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 200: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 201: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 202: writ.node.v1.CountCallsRequest
-	(*EraseCallReasonsRequest)(nil),   // 203: writ.node.v1.EraseCallReasonsRequest
-	(*SearchResponse)(nil),            // 204: writ.node.v1.SearchResponse
-	(*ListSagasResponse)(nil),         // 205: writ.node.v1.ListSagasResponse
-	(*SplitResponse)(nil),             // 206: writ.node.v1.SplitResponse
-	(*ResumeResponse)(nil),            // 207: writ.node.v1.ResumeResponse
-	(*ChangeSagaResponse)(nil),        // 208: writ.node.v1.ChangeSagaResponse
-	(*RepairEntityResponse)(nil),      // 209: writ.node.v1.RepairEntityResponse
-	(*DeployResponse)(nil),            // 210: writ.node.v1.DeployResponse
-	(*CheckAppResponse)(nil),          // 211: writ.node.v1.CheckAppResponse
-	(*ListAppsResponse)(nil),          // 212: writ.node.v1.ListAppsResponse
-	(*ListDefinitionsResponse)(nil),   // 213: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 214: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 215: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 216: writ.node.v1.CountCallsResponse
-	(*EraseCallReasonsResponse)(nil),  // 217: writ.node.v1.EraseCallReasonsResponse
+	(*StageRequest)(nil),              // 193: writ.node.v1.StageRequest
+	(*ResumeRequest)(nil),             // 194: writ.node.v1.ResumeRequest
+	(*ChangeSagaRequest)(nil),         // 195: writ.node.v1.ChangeSagaRequest
+	(*RepairEntityRequest)(nil),       // 196: writ.node.v1.RepairEntityRequest
+	(*DeployRequest)(nil),             // 197: writ.node.v1.DeployRequest
+	(*CheckAppRequest)(nil),           // 198: writ.node.v1.CheckAppRequest
+	(*ListAppsRequest)(nil),           // 199: writ.node.v1.ListAppsRequest
+	(*ListDefinitionsRequest)(nil),    // 200: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 201: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 202: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 203: writ.node.v1.CountCallsRequest
+	(*EraseCallReasonsRequest)(nil),   // 204: writ.node.v1.EraseCallReasonsRequest
+	(*SearchResponse)(nil),            // 205: writ.node.v1.SearchResponse
+	(*ListSagasResponse)(nil),         // 206: writ.node.v1.ListSagasResponse
+	(*SplitResponse)(nil),             // 207: writ.node.v1.SplitResponse
+	(*StageResponse)(nil),             // 208: writ.node.v1.StageResponse
+	(*ResumeResponse)(nil),            // 209: writ.node.v1.ResumeResponse
+	(*ChangeSagaResponse)(nil),        // 210: writ.node.v1.ChangeSagaResponse
+	(*RepairEntityResponse)(nil),      // 211: writ.node.v1.RepairEntityResponse
+	(*DeployResponse)(nil),            // 212: writ.node.v1.DeployResponse
+	(*CheckAppResponse)(nil),          // 213: writ.node.v1.CheckAppResponse
+	(*ListAppsResponse)(nil),          // 214: writ.node.v1.ListAppsResponse
+	(*ListDefinitionsResponse)(nil),   // 215: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 216: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 217: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 218: writ.node.v1.CountCallsResponse
+	(*EraseCallReasonsResponse)(nil),  // 219: writ.node.v1.EraseCallReasonsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
 	7,   // 0: writ.node.v1.ForwardRequest.job:type_name -> writ.node.v1.JobCall
@@ -11123,94 +11136,96 @@ var file_writ_node_v1_node_proto_depIdxs = []int32{
 	51,  // 176: writ.node.v1.AdminService.ReserveStop:input_type -> writ.node.v1.ReserveStopRequest
 	17,  // 177: writ.node.v1.AdminService.Init:input_type -> writ.node.v1.InitRequest
 	105, // 178: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	193, // 179: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	107, // 180: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	119, // 181: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	121, // 182: writ.node.v1.AdminService.CountEvents:input_type -> writ.node.v1.CountEventsRequest
-	81,  // 183: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	83,  // 184: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	109, // 185: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	87,  // 186: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	88,  // 187: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
-	170, // 188: writ.node.v1.AdminService.ListSagas:input_type -> writ.node.v1.ListSagasRequest
-	194, // 189: writ.node.v1.AdminService.ChangeSaga:input_type -> writ.node.v1.ChangeSagaRequest
-	90,  // 190: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
-	195, // 191: writ.node.v1.AdminService.RepairEntity:input_type -> writ.node.v1.RepairEntityRequest
-	63,  // 192: writ.node.v1.AdminService.AcceptKinds:input_type -> writ.node.v1.AcceptKindsRequest
-	61,  // 193: writ.node.v1.AdminService.RecordKinds:input_type -> writ.node.v1.RecordKindsRequest
-	58,  // 194: writ.node.v1.AdminService.GetSchemaHistory:input_type -> writ.node.v1.GetSchemaHistoryRequest
-	96,  // 195: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	93,  // 196: writ.node.v1.AdminService.ListBusiest:input_type -> writ.node.v1.ListBusiestRequest
-	99,  // 197: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	85,  // 198: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	123, // 199: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	196, // 200: writ.node.v1.AdminService.Deploy:input_type -> writ.node.v1.DeployRequest
-	197, // 201: writ.node.v1.AdminService.CheckApp:input_type -> writ.node.v1.CheckAppRequest
-	198, // 202: writ.node.v1.AdminService.ListApps:input_type -> writ.node.v1.ListAppsRequest
-	199, // 203: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	200, // 204: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	201, // 205: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	202, // 206: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	203, // 207: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
-	6,   // 208: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	12,  // 209: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	16,  // 210: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	20,  // 211: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	22,  // 212: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	24,  // 213: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	114, // 214: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	116, // 215: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	118, // 216: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	204, // 217: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	26,  // 218: writ.node.v1.NodeService.Redeliver:output_type -> writ.node.v1.RedeliverResponse
-	28,  // 219: writ.node.v1.NodeService.RaiseFormat:output_type -> writ.node.v1.RaiseFormatResponse
-	205, // 220: writ.node.v1.NodeService.ShardSagas:output_type -> writ.node.v1.ListSagasResponse
-	31,  // 221: writ.node.v1.NodeService.CountWaiting:output_type -> writ.node.v1.CountWaitingResponse
-	34,  // 222: writ.node.v1.NodeService.SourceBacklog:output_type -> writ.node.v1.SourceBacklogResponse
-	65,  // 223: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	69,  // 224: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	73,  // 225: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	77,  // 226: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	80,  // 227: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	102, // 228: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	104, // 229: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	206, // 230: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
-	76,  // 231: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	128, // 232: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
-	52,  // 233: writ.node.v1.AdminService.ReserveStop:output_type -> writ.node.v1.ReserveStopResponse
-	18,  // 234: writ.node.v1.AdminService.Init:output_type -> writ.node.v1.InitResponse
-	106, // 235: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	207, // 236: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	108, // 237: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	120, // 238: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	122, // 239: writ.node.v1.AdminService.CountEvents:output_type -> writ.node.v1.CountEventsResponse
-	82,  // 240: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	84,  // 241: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	110, // 242: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	92,  // 243: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	89,  // 244: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
-	205, // 245: writ.node.v1.AdminService.ListSagas:output_type -> writ.node.v1.ListSagasResponse
-	208, // 246: writ.node.v1.AdminService.ChangeSaga:output_type -> writ.node.v1.ChangeSagaResponse
-	91,  // 247: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
-	209, // 248: writ.node.v1.AdminService.RepairEntity:output_type -> writ.node.v1.RepairEntityResponse
-	64,  // 249: writ.node.v1.AdminService.AcceptKinds:output_type -> writ.node.v1.AcceptKindsResponse
-	62,  // 250: writ.node.v1.AdminService.RecordKinds:output_type -> writ.node.v1.RecordKindsResponse
-	59,  // 251: writ.node.v1.AdminService.GetSchemaHistory:output_type -> writ.node.v1.GetSchemaHistoryResponse
-	98,  // 252: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	94,  // 253: writ.node.v1.AdminService.ListBusiest:output_type -> writ.node.v1.ListBusiestResponse
-	100, // 254: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	86,  // 255: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	124, // 256: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	210, // 257: writ.node.v1.AdminService.Deploy:output_type -> writ.node.v1.DeployResponse
-	211, // 258: writ.node.v1.AdminService.CheckApp:output_type -> writ.node.v1.CheckAppResponse
-	212, // 259: writ.node.v1.AdminService.ListApps:output_type -> writ.node.v1.ListAppsResponse
-	213, // 260: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	214, // 261: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	215, // 262: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	216, // 263: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	217, // 264: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
-	208, // [208:265] is the sub-list for method output_type
-	151, // [151:208] is the sub-list for method input_type
+	193, // 179: writ.node.v1.AdminService.Stage:input_type -> writ.node.v1.StageRequest
+	194, // 180: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	107, // 181: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	119, // 182: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	121, // 183: writ.node.v1.AdminService.CountEvents:input_type -> writ.node.v1.CountEventsRequest
+	81,  // 184: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	83,  // 185: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	109, // 186: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	87,  // 187: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	88,  // 188: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
+	170, // 189: writ.node.v1.AdminService.ListSagas:input_type -> writ.node.v1.ListSagasRequest
+	195, // 190: writ.node.v1.AdminService.ChangeSaga:input_type -> writ.node.v1.ChangeSagaRequest
+	90,  // 191: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
+	196, // 192: writ.node.v1.AdminService.RepairEntity:input_type -> writ.node.v1.RepairEntityRequest
+	63,  // 193: writ.node.v1.AdminService.AcceptKinds:input_type -> writ.node.v1.AcceptKindsRequest
+	61,  // 194: writ.node.v1.AdminService.RecordKinds:input_type -> writ.node.v1.RecordKindsRequest
+	58,  // 195: writ.node.v1.AdminService.GetSchemaHistory:input_type -> writ.node.v1.GetSchemaHistoryRequest
+	96,  // 196: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	93,  // 197: writ.node.v1.AdminService.ListBusiest:input_type -> writ.node.v1.ListBusiestRequest
+	99,  // 198: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	85,  // 199: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	123, // 200: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	197, // 201: writ.node.v1.AdminService.Deploy:input_type -> writ.node.v1.DeployRequest
+	198, // 202: writ.node.v1.AdminService.CheckApp:input_type -> writ.node.v1.CheckAppRequest
+	199, // 203: writ.node.v1.AdminService.ListApps:input_type -> writ.node.v1.ListAppsRequest
+	200, // 204: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	201, // 205: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	202, // 206: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	203, // 207: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	204, // 208: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
+	6,   // 209: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	12,  // 210: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	16,  // 211: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	20,  // 212: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	22,  // 213: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	24,  // 214: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	114, // 215: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	116, // 216: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	118, // 217: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	205, // 218: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	26,  // 219: writ.node.v1.NodeService.Redeliver:output_type -> writ.node.v1.RedeliverResponse
+	28,  // 220: writ.node.v1.NodeService.RaiseFormat:output_type -> writ.node.v1.RaiseFormatResponse
+	206, // 221: writ.node.v1.NodeService.ShardSagas:output_type -> writ.node.v1.ListSagasResponse
+	31,  // 222: writ.node.v1.NodeService.CountWaiting:output_type -> writ.node.v1.CountWaitingResponse
+	34,  // 223: writ.node.v1.NodeService.SourceBacklog:output_type -> writ.node.v1.SourceBacklogResponse
+	65,  // 224: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	69,  // 225: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	73,  // 226: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	77,  // 227: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	80,  // 228: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	102, // 229: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	104, // 230: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	207, // 231: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
+	76,  // 232: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	128, // 233: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	52,  // 234: writ.node.v1.AdminService.ReserveStop:output_type -> writ.node.v1.ReserveStopResponse
+	18,  // 235: writ.node.v1.AdminService.Init:output_type -> writ.node.v1.InitResponse
+	106, // 236: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	208, // 237: writ.node.v1.AdminService.Stage:output_type -> writ.node.v1.StageResponse
+	209, // 238: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	108, // 239: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	120, // 240: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	122, // 241: writ.node.v1.AdminService.CountEvents:output_type -> writ.node.v1.CountEventsResponse
+	82,  // 242: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	84,  // 243: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	110, // 244: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	92,  // 245: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	89,  // 246: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
+	206, // 247: writ.node.v1.AdminService.ListSagas:output_type -> writ.node.v1.ListSagasResponse
+	210, // 248: writ.node.v1.AdminService.ChangeSaga:output_type -> writ.node.v1.ChangeSagaResponse
+	91,  // 249: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
+	211, // 250: writ.node.v1.AdminService.RepairEntity:output_type -> writ.node.v1.RepairEntityResponse
+	64,  // 251: writ.node.v1.AdminService.AcceptKinds:output_type -> writ.node.v1.AcceptKindsResponse
+	62,  // 252: writ.node.v1.AdminService.RecordKinds:output_type -> writ.node.v1.RecordKindsResponse
+	59,  // 253: writ.node.v1.AdminService.GetSchemaHistory:output_type -> writ.node.v1.GetSchemaHistoryResponse
+	98,  // 254: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	94,  // 255: writ.node.v1.AdminService.ListBusiest:output_type -> writ.node.v1.ListBusiestResponse
+	100, // 256: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	86,  // 257: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	124, // 258: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	212, // 259: writ.node.v1.AdminService.Deploy:output_type -> writ.node.v1.DeployResponse
+	213, // 260: writ.node.v1.AdminService.CheckApp:output_type -> writ.node.v1.CheckAppResponse
+	214, // 261: writ.node.v1.AdminService.ListApps:output_type -> writ.node.v1.ListAppsResponse
+	215, // 262: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	216, // 263: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	217, // 264: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	218, // 265: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	219, // 266: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
+	209, // [209:267] is the sub-list for method output_type
+	151, // [151:209] is the sub-list for method input_type
 	151, // [151:151] is the sub-list for extension type_name
 	151, // [151:151] is the sub-list for extension extendee
 	0,   // [0:151] is the sub-list for field type_name

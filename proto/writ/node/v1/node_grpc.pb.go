@@ -715,6 +715,7 @@ const (
 	AdminService_ReserveStop_FullMethodName       = "/writ.node.v1.AdminService/ReserveStop"
 	AdminService_Init_FullMethodName              = "/writ.node.v1.AdminService/Init"
 	AdminService_Upgrade_FullMethodName           = "/writ.node.v1.AdminService/Upgrade"
+	AdminService_Stage_FullMethodName             = "/writ.node.v1.AdminService/Stage"
 	AdminService_Resume_FullMethodName            = "/writ.node.v1.AdminService/Resume"
 	AdminService_SetContract_FullMethodName       = "/writ.node.v1.AdminService/SetContract"
 	AdminService_AuditFindings_FullMethodName     = "/writ.node.v1.AdminService/AuditFindings"
@@ -780,7 +781,10 @@ type AdminServiceClient interface {
 	Init(ctx context.Context, in *InitRequest, opts ...grpc.CallOption) (*InitResponse, error)
 	// Upgrade raises the active format to the newest one that all nodes read.
 	Upgrade(ctx context.Context, in *UpgradeRequest, opts ...grpc.CallOption) (*UpgradeResponse, error)
-	// Resume restarts the events, sinks and sources that a restore has paused.
+	// Stage lets a restored cluster take commands and deliver events between entities, without replacing the old one.
+	Stage(ctx context.Context, in *StageRequest, opts ...grpc.CallOption) (*StageResponse, error)
+	// Resume makes a restored cluster replace the old one, and restarts the events, sinks and sources that the restore
+	// has paused. It first waits for up to a minute, by which a client's clock may be ahead.
 	Resume(ctx context.Context, in *ResumeRequest, opts ...grpc.CallOption) (*ResumeResponse, error)
 	// SetContract changes the cluster's deduplication settings.
 	SetContract(ctx context.Context, in *SetContractRequest, opts ...grpc.CallOption) (*SetContractResponse, error)
@@ -998,6 +1002,16 @@ func (c *adminServiceClient) Upgrade(ctx context.Context, in *UpgradeRequest, op
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(UpgradeResponse)
 	err := c.cc.Invoke(ctx, AdminService_Upgrade_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) Stage(ctx context.Context, in *StageRequest, opts ...grpc.CallOption) (*StageResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(StageResponse)
+	err := c.cc.Invoke(ctx, AdminService_Stage_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1346,7 +1360,10 @@ type AdminServiceServer interface {
 	Init(context.Context, *InitRequest) (*InitResponse, error)
 	// Upgrade raises the active format to the newest one that all nodes read.
 	Upgrade(context.Context, *UpgradeRequest) (*UpgradeResponse, error)
-	// Resume restarts the events, sinks and sources that a restore has paused.
+	// Stage lets a restored cluster take commands and deliver events between entities, without replacing the old one.
+	Stage(context.Context, *StageRequest) (*StageResponse, error)
+	// Resume makes a restored cluster replace the old one, and restarts the events, sinks and sources that the restore
+	// has paused. It first waits for up to a minute, by which a client's clock may be ahead.
 	Resume(context.Context, *ResumeRequest) (*ResumeResponse, error)
 	// SetContract changes the cluster's deduplication settings.
 	SetContract(context.Context, *SetContractRequest) (*SetContractResponse, error)
@@ -1460,6 +1477,9 @@ func (UnimplementedAdminServiceServer) Init(context.Context, *InitRequest) (*Ini
 }
 func (UnimplementedAdminServiceServer) Upgrade(context.Context, *UpgradeRequest) (*UpgradeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Upgrade not implemented")
+}
+func (UnimplementedAdminServiceServer) Stage(context.Context, *StageRequest) (*StageResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Stage not implemented")
 }
 func (UnimplementedAdminServiceServer) Resume(context.Context, *ResumeRequest) (*ResumeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Resume not implemented")
@@ -1785,6 +1805,24 @@ func _AdminService_Upgrade_Handler(srv interface{}, ctx context.Context, dec fun
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AdminServiceServer).Upgrade(ctx, req.(*UpgradeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_Stage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StageRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).Stage(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_Stage_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).Stage(ctx, req.(*StageRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -2347,6 +2385,10 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Upgrade",
 			Handler:    _AdminService_Upgrade_Handler,
+		},
+		{
+			MethodName: "Stage",
+			Handler:    _AdminService_Stage_Handler,
 		},
 		{
 			MethodName: "Resume",

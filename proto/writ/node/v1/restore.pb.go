@@ -61,9 +61,16 @@ type Restore struct {
 	// after the latest forced recovery. For a sink, these are skipped events whose count the emitter has lost.
 	UncountedEvents map[string]uint64 `protobuf:"bytes,15,rep,name=uncounted_events,json=uncountedEvents,proto3" json:"uncounted_events,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// What this restore and the earlier ones have found missing, oldest first. Only the latest restore has the list.
-	Losses        []*LaneLosses `protobuf:"bytes,16,rep,name=losses,proto3" json:"losses,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Losses []*LaneLosses `protobuf:"bytes,16,rep,name=losses,proto3" json:"losses,omitempty"`
+	// While the cluster is paused, it takes no client's command. It is false in a staging cluster, and in one that
+	// release 0.13.0 or an earlier one has restored.
+	RefusesClients bool `protobuf:"varint,17,opt,name=refuses_clients,json=refusesClients,proto3" json:"refuses_clients,omitempty"`
+	// The number of the former cluster's members. It is 0 if release 0.13.0 or an earlier one has restored it.
+	FormerNodes uint32 `protobuf:"varint,18,opt,name=former_nodes,json=formerNodes,proto3" json:"former_nodes,omitempty"`
+	// The timers wait for an operator, even if lanes and sources have caught up.
+	OperatorHoldsTimers bool `protobuf:"varint,19,opt,name=operator_holds_timers,json=operatorHoldsTimers,proto3" json:"operator_holds_timers,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *Restore) Reset() {
@@ -208,6 +215,27 @@ func (x *Restore) GetLosses() []*LaneLosses {
 	return nil
 }
 
+func (x *Restore) GetRefusesClients() bool {
+	if x != nil {
+		return x.RefusesClients
+	}
+	return false
+}
+
+func (x *Restore) GetFormerNodes() uint32 {
+	if x != nil {
+		return x.FormerNodes
+	}
+	return 0
+}
+
+func (x *Restore) GetOperatorHoldsTimers() bool {
+	if x != nil {
+		return x.OperatorHoldsTimers
+	}
+	return false
+}
+
 // LaneLosses names the lanes whose two ends one restore or recovery has taken from different moments.
 type LaneLosses struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -285,7 +313,9 @@ type ResumeRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	RepeatCalls bool                   `protobuf:"varint,1,opt,name=repeat_calls,json=repeatCalls,proto3" json:"repeat_calls,omitempty"`
 	// Release the timers even if lanes and sources have not caught up.
-	Timers        bool `protobuf:"varint,2,opt,name=timers,proto3" json:"timers,omitempty"`
+	Timers bool `protobuf:"varint,2,opt,name=timers,proto3" json:"timers,omitempty"`
+	// Keep the timers from firing until a request without this field.
+	HoldTimers    bool `protobuf:"varint,3,opt,name=hold_timers,json=holdTimers,proto3" json:"hold_timers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -334,6 +364,85 @@ func (x *ResumeRequest) GetTimers() bool {
 	return false
 }
 
+func (x *ResumeRequest) GetHoldTimers() bool {
+	if x != nil {
+		return x.HoldTimers
+	}
+	return false
+}
+
+type StageRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StageRequest) Reset() {
+	*x = StageRequest{}
+	mi := &file_writ_node_v1_restore_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StageRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StageRequest) ProtoMessage() {}
+
+func (x *StageRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_restore_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StageRequest.ProtoReflect.Descriptor instead.
+func (*StageRequest) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_restore_proto_rawDescGZIP(), []int{3}
+}
+
+type StageResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StageResponse) Reset() {
+	*x = StageResponse{}
+	mi := &file_writ_node_v1_restore_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StageResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StageResponse) ProtoMessage() {}
+
+func (x *StageResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_restore_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StageResponse.ProtoReflect.Descriptor instead.
+func (*StageResponse) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_restore_proto_rawDescGZIP(), []int{4}
+}
+
 // ResumeResponse lists what was resumed.
 type ResumeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -350,7 +459,7 @@ type ResumeResponse struct {
 
 func (x *ResumeResponse) Reset() {
 	*x = ResumeResponse{}
-	mi := &file_writ_node_v1_restore_proto_msgTypes[3]
+	mi := &file_writ_node_v1_restore_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -362,7 +471,7 @@ func (x *ResumeResponse) String() string {
 func (*ResumeResponse) ProtoMessage() {}
 
 func (x *ResumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_restore_proto_msgTypes[3]
+	mi := &file_writ_node_v1_restore_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -375,7 +484,7 @@ func (x *ResumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeResponse.ProtoReflect.Descriptor instead.
 func (*ResumeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_restore_proto_rawDescGZIP(), []int{3}
+	return file_writ_node_v1_restore_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ResumeResponse) GetResumed() bool {
@@ -417,7 +526,7 @@ var File_writ_node_v1_restore_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_restore_proto_rawDesc = "" +
 	"\n" +
-	"\x1awrit/node/v1/restore.proto\x12\fwrit.node.v1\"\x8b\x06\n" +
+	"\x1awrit/node/v1/restore.proto\x12\fwrit.node.v1\"\x8b\a\n" +
 	"\aRestore\x12*\n" +
 	"\x11former_cluster_id\x18\x01 \x01(\tR\x0fformerClusterId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x15\n" +
@@ -440,7 +549,10 @@ const file_writ_node_v1_restore_proto_rawDesc = "" +
 	"stableKeys\x12,\n" +
 	"\x0fapplied_surplus\x18\x0e \x01(\x12H\x00R\x0eappliedSurplus\x88\x01\x01\x12U\n" +
 	"\x10uncounted_events\x18\x0f \x03(\v2*.writ.node.v1.Restore.UncountedEventsEntryR\x0funcountedEvents\x120\n" +
-	"\x06losses\x18\x10 \x03(\v2\x18.writ.node.v1.LaneLossesR\x06losses\x1a8\n" +
+	"\x06losses\x18\x10 \x03(\v2\x18.writ.node.v1.LaneLossesR\x06losses\x12'\n" +
+	"\x0frefuses_clients\x18\x11 \x01(\bR\x0erefusesClients\x12!\n" +
+	"\fformer_nodes\x18\x12 \x01(\rR\vformerNodes\x122\n" +
+	"\x15operator_holds_timers\x18\x13 \x01(\bR\x13operatorHoldsTimers\x1a8\n" +
 	"\n" +
 	"SinksEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -456,10 +568,14 @@ const file_writ_node_v1_restore_proto_rawDesc = "" +
 	"\x05lanes\x18\x03 \x01(\fR\x05lanes\x12\x1e\n" +
 	"\n" +
 	"incomplete\x18\x04 \x01(\bR\n" +
-	"incomplete\"J\n" +
+	"incomplete\"k\n" +
 	"\rResumeRequest\x12!\n" +
 	"\frepeat_calls\x18\x01 \x01(\bR\vrepeatCalls\x12\x16\n" +
-	"\x06timers\x18\x02 \x01(\bR\x06timers\"\x9c\x01\n" +
+	"\x06timers\x18\x02 \x01(\bR\x06timers\x12\x1f\n" +
+	"\vhold_timers\x18\x03 \x01(\bR\n" +
+	"holdTimers\"\x0e\n" +
+	"\fStageRequest\"\x0f\n" +
+	"\rStageResponse\"\x9c\x01\n" +
 	"\x0eResumeResponse\x12\x18\n" +
 	"\aresumed\x18\x01 \x01(\bR\aresumed\x12\x14\n" +
 	"\x05sinks\x18\x02 \x03(\tR\x05sinks\x12\x18\n" +
@@ -481,18 +597,20 @@ func file_writ_node_v1_restore_proto_rawDescGZIP() []byte {
 	return file_writ_node_v1_restore_proto_rawDescData
 }
 
-var file_writ_node_v1_restore_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_writ_node_v1_restore_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_writ_node_v1_restore_proto_goTypes = []any{
 	(*Restore)(nil),        // 0: writ.node.v1.Restore
 	(*LaneLosses)(nil),     // 1: writ.node.v1.LaneLosses
 	(*ResumeRequest)(nil),  // 2: writ.node.v1.ResumeRequest
-	(*ResumeResponse)(nil), // 3: writ.node.v1.ResumeResponse
-	nil,                    // 4: writ.node.v1.Restore.SinksEntry
-	nil,                    // 5: writ.node.v1.Restore.UncountedEventsEntry
+	(*StageRequest)(nil),   // 3: writ.node.v1.StageRequest
+	(*StageResponse)(nil),  // 4: writ.node.v1.StageResponse
+	(*ResumeResponse)(nil), // 5: writ.node.v1.ResumeResponse
+	nil,                    // 6: writ.node.v1.Restore.SinksEntry
+	nil,                    // 7: writ.node.v1.Restore.UncountedEventsEntry
 }
 var file_writ_node_v1_restore_proto_depIdxs = []int32{
-	4, // 0: writ.node.v1.Restore.sinks:type_name -> writ.node.v1.Restore.SinksEntry
-	5, // 1: writ.node.v1.Restore.uncounted_events:type_name -> writ.node.v1.Restore.UncountedEventsEntry
+	6, // 0: writ.node.v1.Restore.sinks:type_name -> writ.node.v1.Restore.SinksEntry
+	7, // 1: writ.node.v1.Restore.uncounted_events:type_name -> writ.node.v1.Restore.UncountedEventsEntry
 	1, // 2: writ.node.v1.Restore.losses:type_name -> writ.node.v1.LaneLosses
 	3, // [3:3] is the sub-list for method output_type
 	3, // [3:3] is the sub-list for method input_type
@@ -513,7 +631,7 @@ func file_writ_node_v1_restore_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_restore_proto_rawDesc), len(file_writ_node_v1_restore_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
