@@ -63,9 +63,9 @@ export class App {
     return message;
   }
 
-  /** Declares an enum that is stored as a number. One member must be 0. Use it in a field with choice. */
-  enum<N extends string>(name: string, members: Record<N, number>): Enum<N> {
-    return new Enum(this.qualify(name), members);
+  /** Declares an enum that is stored as a number. One member must be 0. Use it in a field with choice. formerNames lets a deploy accept renamed members. */
+  enum<N extends string>(name: string, members: Record<N, number>, options: { formerNames?: Partial<Record<NoInfer<N>, readonly string[]>> | undefined } = {}): Enum<N> {
+    return new Enum(this.qualify(name), members, options.formerNames);
   }
 
   /** Declares a kind, whose state is a message. */

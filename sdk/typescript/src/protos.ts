@@ -2,7 +2,7 @@
  * Writes the .proto files of a manifest. The options of writ.schema.v1 stand in comments that begin with "writ".
  * Nodes compile their content. The comments are part of deployed manifests, so another form would change every hash.
  */
-import { Field, Message, type Types, jsonOf, textOf } from "./schema.js";
+import { type Enum, type Field, type Message, type Types, jsonOf, textOf } from "./schema.js";
 import { readText } from "./text.js";
 
 const HEADER = '/*writ import "writ/schema/v1/options.proto"; option (.writ.schema.v1.declares_types) = true; */';
@@ -22,8 +22,7 @@ export function protoFiles(types: Types): Record<string, string> {
     const dot = name.lastIndexOf(".");
     const file = files.get(fileOf(name)) ?? { home: name.slice(0, dot), imports: new Set<string>(), body: "" };
     files.set(fileOf(name), file);
-    const lines = "fields" in type ? fieldLines(type, file.imports)
-      : [...type.names].sort(([a], [b]) => Number(a !== 0) - Number(b !== 0) || a - b).map(([number, member]) => `${member} = ${number};`);
+    const lines = "fields" in type ? fieldLines(type, file.imports) : memberLines(type);
     file.body += `\n${"fields" in type ? "message" : "enum"} ${name.slice(dot + 1)} {\n${lines.map((l) => `  ${l}\n`).join("")}}\n`;
   }
   return Object.fromEntries([...files].map(([path, { home, imports, body }]) => {
@@ -31,6 +30,14 @@ export function protoFiles(types: Types): Record<string, string> {
     return [path, `syntax = "proto3";\n\npackage ${home};${HEADER}\n${lines.join("")}${body}`];
   }));
 }
+
+function memberLines({ names, formerNames }: Enum<string>): string[] {
+  return [...names].sort(([a], [b]) => Number(a !== 0) - Number(b !== 0) || a - b)
+    .map(([number, member]) => `${member} = ${number}${comment("value", formerParts(formerNames.get(member)))};`);
+}
+
+const formerParts = (names: readonly string[] = []) => names.toSorted().map((name) => `former_names: ${quoted(name)}`);
+const comment = (option: string, parts: string[]) => (parts.length > 0 ? `/*writ [(.writ.schema.v1.${option}) = {${parts.join(", ")}}] */` : "");
 
 function fieldLines(message: Message<object>, imports: Set<string>): string[] {
   const lines: string[] = [], unions = new Map<string, string>();
@@ -56,13 +63,13 @@ function options(field: Field<unknown>): string {
   if (text?.type) parts.push(`type: ${text.type}`);
   if (type.name.endsWith("64") && !("exact" in type && type.exact)) parts.push("type: SAFE_INTEGER");
   for (const [value, former] of [...(text?.members ?? [])].sort(([a], [b]) => (a < b ? -1 : 1))) {
-    parts.push(`members: {value: ${quoted(value)}${[...former].sort().map((name) => `, former_names: ${quoted(name)}`).join("")}}`);
+    parts.push(`members: {${[`value: ${quoted(value)}`, ...formerParts(former)].join(", ")}}`);
   }
   if (text) parts.push(`default: ${quoted(text.default)}`);
   if (traits.required) parts.push("required: true");
   if (traits.given) parts.push("given: true");
   if ((traits.required && !traits.variant && !jsonOf(type)) || emptyIsNoDefault(field)) parts.push("default_if_unset: true");
-  return parts.length > 0 ? `/*writ [(.writ.schema.v1.field) = {${parts.join(", ")}}] */` : "";
+  return comment("field", [...parts, ...formerParts(traits.formerNames)]);
 }
 
 /** Reports whether an empty string stands for another member than an unset field does. */

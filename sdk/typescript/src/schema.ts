@@ -31,7 +31,7 @@ export class Field<T> {
     readonly shape: "plain" | "optional" | "repeated" | "map" = "plain",
     readonly key?: ValueType,
     /** variant is the field's name within a union. given marks an enum without a default, which JSON and a sink's reply must have. */
-    readonly traits: { readonly required?: boolean; readonly variant?: string; readonly given?: boolean } = {},
+    readonly traits: { readonly required?: boolean; readonly variant?: string; readonly given?: boolean; readonly formerNames?: readonly string[] | undefined } = {},
   ) {
     if (!Number.isInteger(number) || number < 1 || number >= 2 ** 29 || (number >= 19000 && number <= 19999)) {
       throw new RangeError(`${number} is not a protobuf field number: count from 1`);
@@ -45,8 +45,8 @@ export class Field<T> {
 
   /** Makes the field mandatory in a command or query: a call without it does not compile, and is INVALID. */
   required(): RequiredField<NonNullable<T>> {
-    const { number, type, shape } = this.reshaped("optional");
-    return new Field(number, type, shape, undefined, { required: true }) as RequiredField<NonNullable<T>>;
+    const { number, type, shape, traits } = this.reshaped("optional");
+    return new Field(number, type, shape, undefined, { ...traits, required: true }) as RequiredField<NonNullable<T>>;
   }
 
   /** Makes the field an array of its values. */
@@ -64,12 +64,18 @@ export class Field<T> {
     return this.reshaped("map", { name: "int64" });
   }
 
+  /** Declares the field's earlier names, so that a deploy accepts the rename. JSON must use the new name. */
+  formerNames(...names: string[]): this {
+    for (const name of names) checkName(name, SHORT_NAME);
+    return new Field(this.number, this.type, this.shape, this.key, { ...this.traits, formerNames: names }) as this;
+  }
+
   private reshaped<U>(shape: Field<U>["shape"], key?: ValueType): Field<U> {
     if (this.shape === "repeated" || this.shape === "map") {
       throw new TypeError(`field ${this.number} is already a list or a map: wrap it in a message, ${USE_JSON}`);
     }
     if (jsonOf(this.type) && shape !== "optional") throw new TypeError(`field ${this.number} holds JSON: declare the list or map in its schema`);
-    return new Field(this.number, this.type, shape, key);
+    return new Field(this.number, this.type, shape, key, { formerNames: this.traits.formerNames });
   }
 }
 
@@ -93,6 +99,10 @@ class Union<T> extends Field<T> {
     super(1, { name: "bool" }, "repeated"); // a list, so that it cannot be reshaped; Message reads only the variants
   }
 
+  override formerNames(): never {
+    throw new TypeError("a union's name is not stored: give formerNames to the variant that is renamed");
+  }
+
   override required(): RequiredField<NonNullable<T>> {
     const variants = this.variants.map(({ number, type, shape, traits }) => new Field(number, type, shape, undefined, { ...traits, required: true }));
     return new Union(variants) as Field<unknown> as RequiredField<NonNullable<T>>;
@@ -101,11 +111,11 @@ class Union<T> extends Field<T> {
 
 /** A union, which holds at most one of its variants, as in { case: "pickup", value: { city: "Bonn" } }. */
 export function oneof<V extends object>(variants: Fields<V>): Field<Variant<V> | undefined> {
-  return new Union(Object.entries<Field<unknown>>(variants).map(([variant, { number, type, shape }]) => {
+  return new Union(Object.entries<Field<unknown>>(variants).map(([variant, { number, type, shape, traits: { formerNames } }]) => {
     checkName(variant, SHORT_NAME);
     if (shape === "repeated" || shape === "map") throw new TypeError(`the variant ${variant} is a list, a map or a union: wrap it in a message, ${USE_JSON}`);
     if (jsonOf(type)) throw new TypeError(`the variant ${variant} holds JSON: wrap it in a message, or declare the union in its schema`);
-    return new Field(number, type, "optional", undefined, { variant });
+    return new Field(number, type, "optional", undefined, { variant, formerNames });
   }));
 }
 
@@ -198,9 +208,16 @@ const SHORT_NAME = /^[A-Za-z_]\w*$/;
 export class Enum<N extends string> {
   readonly names = new Map<number, N>();
   readonly numbers: ReadonlyMap<string, number>;
+  /** Only the library uses this. */
+  readonly formerNames: ReadonlyMap<string, readonly string[] | undefined>;
 
-  constructor(readonly name: string, members: Record<N, number>) {
+  constructor(readonly name: string, members: Record<N, number>, formerNames: Partial<Record<N, readonly string[]>> = {}) {
     checkName(name);
+    this.formerNames = new Map(Object.entries(formerNames));
+    for (const [member, former] of this.formerNames) {
+      if (!Object.hasOwn(members, member) || !Array.isArray(former)) throw new TypeError(`the enum ${name}: write formerNames as { MEMBER: ["FORMER"] }`);
+      for (const one of former) checkName(one, SHORT_NAME);
+    }
     this.numbers = new Map(Object.entries<number>(members));
     for (const [member, number] of this.numbers) {
       checkName(member, SHORT_NAME);
