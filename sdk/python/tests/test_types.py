@@ -87,6 +87,25 @@ class Types(unittest.TestCase):
         for hint, names in (int, {"a": ["c"]}), (Literal["a"], {"c": ["a"]}), (Literal["a", "b"], {"a": ["b"]}):
             self.assertRaises(TypeError, writ.unmarshal, holder(Annotated[hint, 1, writ.FormerNames(names)]), b"")
 
+    def test_former_names_of_fields_and_numbered_members(self):
+        tier = writ.FormerNames({"GOLD": ["PREMIUM"]})(enum.IntEnum("Tier", "FREE GOLD", start=0))
+        hints = [
+            ("debt", Annotated[tier, 1, writ.FormerNames("bonus")]),
+            ("data", Annotated[dict[str, int], 2, writ.AsJson, writ.FormerNames(["b", "a"])]),
+            ("pay", Annotated[int, 3, writ.FormerNames("by_int")] | Annotated[str, 4] | None),
+        ]
+        app = writ.App("a.v1")
+        app.message(make_dataclass("M", hints))
+        for line in [
+            r'GOLD = 1.*\.value.*\{former_names: "PREMIUM"\}',
+            r'debt = 1.*former_names: "bonus"',
+            r'data = 2.*former_names: "a", former_names: "b"',
+            r'pay_int = 3.*former_names: "by_int".*\n *string pay_str = 4;',
+        ]:
+            self.assertRegex(json.loads(app.manifest())["protos"]["a/v1/app.proto"], line)
+        misplaced = holder(Annotated[tier, 1, writ.FormerNames({"GOLD": ["BEST"]})])
+        self.assertRaisesRegex(TypeError, "decorate that class", writ.unmarshal, misplaced, b"")
+
     def test_order_does_not_change_the_manifest(self):
         def manifest(step):
             def handler(c: writ.Context, s: Price, cmd: Price) -> Price:

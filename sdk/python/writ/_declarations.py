@@ -30,7 +30,7 @@ class AsJson:
     """
 
     def __init__(self, *, removed_keys: Sequence[str] = (), partial: bool = False) -> None:
-        self._removed_keys = [removed_keys] if isinstance(removed_keys, str) else list(removed_keys)
+        self._removed_keys = _listed(removed_keys)
         self._partial = partial
 
 
@@ -49,24 +49,35 @@ def is_revalidated(cls: type) -> bool:
 
 
 class FormerNames:
-    """Lets the earlier values of a string enum's members read as their current ones.
+    """Declares the earlier names of a field or of an enum's members, so that a deploy accepts the new ones.
 
-    Decorate the enum with FormerNames({"canceled": ["cancelled"]}), or add that to the Annotated of a Literal.
+    For a field, write Annotated[int, 2, FormerNames("bonus")]. JSON must then use the new name.
+
+    For members, decorate the enum with FormerNames({"canceled": ["cancelled"]}), or add that to the Annotated of a
+    Literal. A string enum's earlier values read as their current ones. For an IntEnum, give the members' names.
     """
 
-    def __init__(self, by_value: Mapping[str, Sequence[str]]) -> None:
-        self._pairs = tuple(
-            (former, value)
-            for value, names in by_value.items()
-            for former in ([names] if type(names) is str else names)
-        )
+    def __init__(self, by_value: str | Sequence[str] | Mapping[str, Sequence[str]]) -> None:
+        members = by_value if isinstance(by_value, Mapping) else {}
+        self._pairs = tuple((former, value) for value, earlier in members.items() for former in _listed(earlier))
+        self._of_field = [] if isinstance(by_value, Mapping) else _listed(by_value)
 
     def __call__[E: type](self, cls: E) -> E:
+        if self._of_field:
+            raise TypeError('name the renamed members, as in FormerNames({"current": ["former"]})')
         _DECORATORS.setdefault(cls, []).append(self)
         return cls
 
 
 _DECORATORS: dict[type, list[FormerNames]] = {}
+
+
+def _listed(names: Sequence[str]) -> list[str]:
+    return [names] if isinstance(names, str) else list(names)
+
+
+def former_field_names(notes: Sequence[object]) -> tuple[str, ...]:
+    return tuple(sorted({name for note in notes if isinstance(note, FormerNames) for name in note._of_field}))
 
 
 def former_names(cls: type, notes: Sequence[object], values: Sequence[str]) -> tuple[tuple[str, str], ...]:
@@ -75,7 +86,7 @@ def former_names(cls: type, notes: Sequence[object], values: Sequence[str]) -> t
     pairs, taken = sorted({pair for names in declared for pair in names._pairs}), set(values)
     for former, value in pairs:
         if not values:
-            raise TypeError("only a string enum or a Literal needs former names, because it is stored by name")
+            raise TypeError('only an enum or a Literal has members. For the field itself, write FormerNames("former")')
         if value not in values:
             raise TypeError(f'{value!r} is not the value of a member: write FormerNames({{"current": ["former"]}})')
         if former in taken:

@@ -6,7 +6,9 @@ would change the hash of every deployed manifest.
 
 import enum
 import re
+from collections.abc import Iterable
 
+from ._declarations import former_names
 from ._schema import Field, Type, fields, full_name
 
 _WELL_KNOWN = {"timestamp": "google.protobuf.Timestamp", "duration": "google.protobuf.Duration"}
@@ -44,7 +46,9 @@ def _declaration(name: str, cls: type, package: str, used: set[str]) -> str:
         members = sorted((m.value != 0, m.value, m.name) for m in cls)
         if keyword := next((member for _, _, member in members if member in ("reserved", "option")), None):
             raise TypeError(f"{name}.{keyword}: protobuf reserves this name, so write {keyword.upper()}")
-        return f"\nenum {name} {{\n" + "".join(f"  {member} = {n};\n" for _, n, member in members) + "}\n"
+        renamed = former_names(cls, (), list(cls.__members__))
+        values = (f"  {member} = {n}{_value_options(member, renamed)};\n" for _, n, member in members)
+        return f"\nenum {name} {{\n" + "".join(values) + "}\n"
     lines: list[str] = []
     unions: dict[str, str] = {}
     for f in fields(cls).values():
@@ -73,6 +77,11 @@ def _declaration(name: str, cls: type, package: str, used: set[str]) -> str:
     return f"\nmessage {name} {{\n" + "".join(lines) + "}\n"
 
 
+def _value_options(member: str, renamed: Iterable[tuple[str, str]]) -> str:
+    parts = [f"former_names: {_quoted(former)}" for former, current in renamed if current == member]
+    return f"/*writ [(.writ.schema.v1.value) = {{{', '.join(parts)}}}] */" if parts else ""
+
+
 def _options(f: Field) -> str:
     parts: list[str] = []
     if f.json:
@@ -89,6 +98,7 @@ def _options(f: Field) -> str:
         parts.append("given: true")
     if f.shape == "plain" and (f.required or f.type.name == "duration" or _empty_is_no_default(f)):
         parts.append("default_if_unset: true")
+    parts += (f"former_names: {_quoted(former)}" for former in f.former_names)
     return f"/*writ [(.writ.schema.v1.field) = {{{', '.join(parts)}}}] */" if parts else ""
 
 

@@ -12,7 +12,7 @@ from typing import Literal, NamedTuple, cast
 from uuid import UUID
 
 from ._classes import Attribute, annotated_default, attributes, build, is_model, is_record, resolve, unwrap
-from ._declarations import AsJson, Required, former_names
+from ._declarations import AsJson, FormerNames, Required, former_field_names, former_names
 from ._hints import expanded, walk
 from ._jsonfield import JsonField
 
@@ -95,6 +95,7 @@ class Field(NamedTuple):
     required: bool = False
     json: JsonField | None = None  # it converts the attribute to the field's string
     given: bool = False  # JSON must give it. Protobuf cannot, because it omits zeros.
+    former_names: tuple[str, ...] = ()
 
     def zero(self) -> object:
         if self.shape == "plain":
@@ -142,10 +143,17 @@ def fields(cls: type) -> dict[int, Field]:
             for field in _json_field(declared, cls) or _mapped_fields(declared, cls):
                 if field.number in found:
                     raise TypeError(f"its number {field.number} also belongs to {found[field.number].name}")
-                found[field.number] = field._replace(given=_must_be_given(field, declared, cls))
+                former = former_field_names(_notes(field, declared.hint, cls))
+                found[field.number] = field._replace(given=_must_be_given(field, declared, cls), former_names=former)
         except TypeError as error:
             raise TypeError(f"{cls.__name__}.{declared.name}: {error}") from None
     return _FIELDS.setdefault(cls, dict(sorted(found.items())))
+
+
+def _notes(field: Field, hint: object, owner: type) -> list[object]:
+    """Returns the notes beside a field's number."""
+    found = (unwrap(option, owner)[1] for option in _options(hint, owner))
+    return next(notes for notes in found if field.number in (note for note in notes if type(note) is int))
 
 
 def _must_be_given(field: Field, declared: Attribute, owner: type) -> bool:
@@ -174,7 +182,7 @@ def _json_field(declared: Attribute, owner: type) -> list[Field]:
     _, number, _ = _annotation(declared.name, hint, owner)
     if variable := next((part for part in walk(inner) if isinstance(part, typing.TypeVar)), None):
         raise TypeError(f"the type variable {variable} has no value: give the alias or the class its arguments")
-    rules = [note for note in notes if not (type(note) is int or _marks_json(note) or _required([note]))]
+    rules = [note for note in notes if not (type(note) in (int, FormerNames) or _marks_json(note) or _required([note]))]
     inner = cast(type, inner) | None if without_none(outer) else inner
     default = declared.default or annotated_default(hint, owner)
     options = marks[-1] if isinstance(marks[-1], AsJson) else AsJson()
@@ -242,6 +250,10 @@ def _annotated_type(hint: object, notes: list[object], owner: type) -> Type:
     if any(map(_marks_json, notes)):
         raise TypeError("writ.AsJson belongs to a whole attribute: remove it from this part")
     of = _type(hint, next((n for n in notes if isinstance(n, str)), None), owner)
+    if of.name == "enum":  # protobuf declares its members once, for all fields
+        if former_names(object, notes, list(getattr(of.cls, "__members__"))):
+            raise TypeError(f"the former names of its members belong to {of.cls.__name__}: decorate that class")
+        return of
     return of._replace(former_names=former_names(of.cls, notes, [of.to_text(member) for member in of.members]))
 
 
