@@ -78,7 +78,7 @@ class WindowsTest(unittest.TestCase):
         edited = self.cwd / source
         edited.write_text(edited.read_text().replace("must be 1 to 5", "must be one to five"))
         self.dev.await_text("The new worker is ready")
-        reply = self.follow("""curl localhost:7401/v1/rating/lear/Rate -H "Idempotency-Key: k" -d "{}" """)
+        reply = self.follow("""curl localhost:7401/v1/rating/lear/Rate -H "Idempotency-Key: k" -d '{"stars": 0}'""")
         self.assertIn("one to five", reply)
 
     def test_python_tutorial(self) -> None:
