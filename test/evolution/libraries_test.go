@@ -139,6 +139,8 @@ func pythonField(f field) string {
 		of += " | None"
 	case f.pinned != "":
 		rest = fmt.Sprintf(" = %s(%q)", map[string]string{"literal": "str", "strenum": of}[f.name], f.pinned)
+	default:
+		rest = fmt.Sprintf(" = zero(%s)", of)
 	}
 	return fmt.Sprintf("    %s: Annotated[%s, %d%s]%s\n", f.id(), of, f.number, notes, rest)
 }

@@ -52,7 +52,7 @@ func TestSinkSendsAnotherAppsNewField(t *testing.T) {
 
 	const receipt = `{"cents":"5","fee":"30"}`
 	arrives("basket/a/Pay", `{"cents": 5}`, receipt)
-	arrives("basket/a/Send", `{}`, `{"all":[{},`+receipt+`],"by_name":{"<a>":`+receipt+`},"last":`+receipt+`}`)
+	arrives("basket/a/Send", `{}`, `{"all":[{"cents":"0"},`+receipt+`],"by_name":{"<a>":`+receipt+`},"last":`+receipt+`}`)
 
 	c.expect(http.StatusOK)(c.call("basket/undeclared/Pay", `{"cents": -1}`))
 	wait.For(t, func(context.Context) (string, error) {

@@ -127,8 +127,9 @@ class WindowsTest(unittest.TestCase):
         deposit = {"@type": "writ.account.v1.Deposit", "amount_minor": 1, "currency": "EUR"}
         lines = [json.dumps({"kind": "account", "id": f"a{i}", "key": "k", "command": deposit}) for i in range(100)]
         (self.cwd / "deposits.jsonl").write_text("\r\n".join(lines))
+        now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
         for _ in range(2):
-            self.cmd(f"writ submit --file deposits.jsonl --results results.jsonl --issued-at {time.strftime('%Y-%m-%dT%H:%M:%SZ', time.gmtime())}")
+            self.cmd(f"writ submit --file deposits.jsonl --results results.jsonl --issued-at {now}")
             self.assertEqual(len((self.cwd / "results.jsonl").read_text().splitlines()), len(lines))
 
         self.cmd("writ cluster split 0")

@@ -154,6 +154,10 @@ func (d driver) proxy(serve func(n int, w http.ResponseWriter, r *http.Request, 
 	var mu sync.Mutex
 	requests := 0
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/" { // a client looks up its tenant
+			forward.ServeHTTP(w, r)
+			return
+		}
 		mu.Lock()
 		requests++
 		n := requests

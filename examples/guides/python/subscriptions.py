@@ -44,7 +44,7 @@ class BillMonthly:
 @dataclass
 class BillAt:
     cron: Annotated[str, 1, writ.Required]
-    zone: Annotated[str, 2]
+    zone: Annotated[str, 2] = ""
 
 
 @dataclass

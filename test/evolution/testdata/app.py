@@ -3,7 +3,7 @@
 import base64
 import enum
 import json
-from dataclasses import dataclass, fields, is_dataclass
+from dataclasses import dataclass, fields, is_dataclass, make_dataclass
 from datetime import date, datetime, timedelta  # noqa: F401
 from decimal import Decimal  # noqa: F401
 from typing import Annotated, Literal  # noqa: F401
@@ -22,6 +22,11 @@ class Look:
 @dataclass
 class Seen:
     json: Annotated[str, 1]
+
+
+def zero(of):
+    """Returns a type's zero, as the default that lets a command omit its field."""
+    return writ.unmarshal(make_dataclass("Zero", [("value", Annotated[of, 1])]), b"").value
 
 
 def leaves(value):
