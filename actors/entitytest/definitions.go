@@ -77,6 +77,20 @@ type simulated struct {
 	Receiver  receiverSettings `json:"receiver"`
 }
 
+// overriding returns the definition as JSON, with a null for each other setting of a declaration. The node merges the
+// two, and would otherwise add the declared connector.
+func (s simulated) overriding(declaration string) []byte {
+	settings := map[string]json.RawMessage{}
+	_ = json.Unmarshal([]byte(declaration), &settings) // it is empty or valid
+	for name := range settings {
+		settings[name] = json.RawMessage("null")
+	}
+	own, _ := json.Marshal(s) // none of these can fail, because the values were decoded from JSON
+	_ = json.Unmarshal(own, &settings)
+	text, _ := json.Marshal(settings)
+	return text
+}
+
 // publish merges the test's sink definitions with the settings that the kinds declare in code. It stores the
 // result in o.state, from which the simulated node reads it.
 func (o *external) publish(registry *entity.Registry) {
@@ -93,7 +107,7 @@ func (o *external) publish(registry *entity.Registry) {
 		_ = json.Unmarshal(complete, &all) // DefineSinks reports invalid definitions
 		o.declined.Store(name, all.HTTP.Declined)
 		all.Receiver = receiverSettings{name, recorded, all.Worker}
-		kept, _ := json.Marshal(all.simulated) // cannot fail, because the value was decoded from JSON
+		kept := all.overriding(registry.Sinks()[name])
 		state.Sinks[name] = o.state.Load().GetSinks()[name]
 		if state.GetSinks()[name].GetJson() != string(kept) {
 			state.Sinks[name] = &nodev1.Definition{Json: string(kept), Revision: state.GetSinks()[name].GetRevision() + 1}
