@@ -2,6 +2,7 @@ package evolution
 
 import (
 	"cmp"
+	"encoding/json"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -55,7 +56,7 @@ func (t *trial) run() {
 	for _, c := range t.changes {
 		for entity, command := range t.commands(c.before) {
 			if command != "" {
-				if status, text := t.call(fmt.Sprintf("%s/Put%d", entity, (c.before.number-1)/perKind), command); status != http.StatusOK {
+				if status, text := t.call(fmt.Sprintf("%s/Put%d", entity, (c.before.number-1)/perKind), t.withEnums(c.before, command)); status != http.StatusOK {
 					t.Fatalf("%v: %s: %s", c, command, text)
 				}
 			}
@@ -163,6 +164,18 @@ func (t *trial) commands(f field) map[string]string {
 		}
 	}
 	return all
+}
+
+// withEnums adds to a field's command the enums of its kind that JSON must give, each with its first member.
+func (t *trial) withEnums(f field, command string) string {
+	given := fromJSON[map[string]json.RawMessage](command)
+	for _, c := range t.changes {
+		other := c.before
+		if (other.number-1)/perKind == (f.number-1)/perKind && other.shape == "plain" && given[other.id()] == nil && (other.name == "enum" || other.hasMembers()) {
+			given[other.id()] = json.RawMessage(strings.Fields(other.values)[0])
+		}
+	}
+	return toJSON(given)
 }
 
 // look returns what a handler sees in an entity's field, which must be the same in its state and in its table.
