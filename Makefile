@@ -450,7 +450,7 @@ combined: ## The generated test of the whole product: fixed seeds, or new ones f
 	$(combined-test) -run '^TestCombined$$'
 
 .PHONY: power-cuts
-power-cuts: ## Cut the power at each step of a split, a snapshot, a merge, a conversion, a compaction and a restore; WRIT_LONG=1 also removes each sync
+power-cuts: ## Cut the power at each step of a split, a snapshot, a merge, a migration, a compaction and a restore; WRIT_LONG=1 also removes each sync
 	$(combined-test) -v -run '^Test(PowerCuts$(if $(WRIT_LONG),|MissingSyncsAreNoticed))$$' | $(results)
 
 .PHONY: faults

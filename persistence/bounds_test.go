@@ -1,40 +1,16 @@
 package persistence_test
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"runtime"
 	"strconv"
-	"sync"
 	"testing"
-	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/format/former"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
-
-// withLargeNeighbors returns a store whose next flush writes small entries between 40 MB of large ones.
-func withLargeNeighbors(t *testing.T, cfg persistence.Config, f uint32) (d *docs, last []byte) {
-	t.Helper()
-	cfg.FlushBytes = func() int64 { return 1 << 20 }
-	d = newDocs(t, cfg, f)
-	for range 4 {
-		d.fillTable("a", 100, 100_000, func(int) string { return d.uuid() })
-		flush(t, d.Store)
-	}
-	changes := map[string][]byte{}
-	for range 1500 {
-		changes[d.uuid()] = d.bytes(10)
-	}
-	noError(t, d.Close()) // a replay knows nothing about the cost of earlier flushes
-	d.cfg.QuickOpen = 1
-	d.reopen()
-	return d, encodeAs(t, f, 0, d.entries("a", changes))
-}
 
 // A transaction holds the pages that it writes in memory. Their size must not depend on the neighbors.
 func TestSmallWritesBetweenLargeValues(t *testing.T) {
@@ -42,80 +18,21 @@ func TestSmallWritesBetweenLargeValues(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
-	for f, limit := range map[uint32]int64{former.Tables: 16 << 20, former.Blocks: 16 << 20, newest: 1 << 20} {
-		t.Run(fmt.Sprint("format", f), func(t *testing.T) {
-			cfg, flushing := config(t), make(chan struct{}, 1)
-			cfg.Flushing = func() func() {
-				select {
-				case flushing <- struct{}{}:
-				default:
-				}
-				return func() {}
-			}
-			d, entry := withLargeNeighbors(t, cfg, f)
-			<-flushing
-			before, _ := d.FileWrites()
-			_, err := d.Apply(d.index+1, 1, entry)
-			noError(t, err)
-			var flushed sync.WaitGroup
-			flushed.Go(func() { _ = d.WaitFlushed(t.Context(), d.index+1) })
-			// A snapshot that begins in the middle of the flush is still complete.
-			<-flushing
-			for commits := before; commits == before; commits, _ = d.FileWrites() {
-				<-time.After(time.Millisecond) // nothing signals the commits within a flush
-			}
-			_, header, err := d.CopyFile(t.Context(), t.TempDir(), nil)
-			flushed.Wait()
-			if err != nil || header.Index != d.index+1 {
-				t.Errorf("the snapshot is at index %d of %d: %v", header.GetIndex(), d.index+1, err)
-			}
-			commits, written := d.FileWrites()
-			t.Logf("%d kB in %d transactions", written>>10, commits-before)
-			if written/int64(commits-before) > limit {
-				t.Errorf("want at most %d kB in each", limit>>10)
-			}
-		})
+	d := newDocs(t, config(t), newest)
+	for range 4 {
+		d.fillTable("a", 100, 100_000, func(int) string { return d.uuid() })
+		flush(t, d.Store)
 	}
-}
-
-func TestInterruptedFlushIsUndone(t *testing.T) {
-	t.Parallel()
-	if testing.Short() {
-		t.Skip("slow")
+	d.AwaitSweep()
+	changes := map[string][]byte{}
+	for range 1500 {
+		changes[d.uuid()] = d.bytes(10)
 	}
-	for _, f := range []uint32{former.Tables, former.Blocks} {
-		t.Run(fmt.Sprint("format", f), func(t *testing.T) {
-			cfg := config(t)
-			cfg.OnFailure = nil
-			d, entry := withLargeNeighbors(t, cfg, f)
-			_, want := d.StateHash()
-			before, _ := d.FileWrites()
-			total, live := d.FileBytes()
-			d.LimitGrowth(max(0, 26<<20-(total-live)))
-			_, err := d.Apply(d.index+1, 1, entry)
-			noError(t, err)
-			err = d.WaitFlushed(t.Context(), d.index+1)
-			if commits, _ := d.FileWrites(); !errors.Is(err, persistence.ErrFailed) || commits == before {
-				t.Fatalf("the flush has returned %v after %d commits", err, commits-before)
-			}
-			if _, _, err := d.CopyFile(t.Context(), t.TempDir(), nil); err == nil {
-				t.Error("a partial flush was copied")
-			}
-			_ = d.Close()
-			if header, err := persistence.Peek(cfg.Path); err != nil || header.Index != d.index || header.Format != f {
-				t.Errorf("the header is %v: %v", header, err)
-			}
-			d.cfg.QuickOpen = 0
-			d.reopen()
-			if index, hash := d.StateHash(); index != d.index || !bytes.Equal(hash, want) {
-				t.Errorf("opened at index %d, want %d with the old content", index, d.index)
-			}
-			_, err = d.Apply(d.index+1, 1, entry)
-			noError(t, errors.Join(err, d.Close()))
-			if header, err := persistence.Verify(cfg.Path, cfg); err != nil || header.Index != d.index+1 || header.Format != f {
-				t.Errorf("after the replay, the header is %v: %v", header, err)
-			}
-		})
+	_, before := d.FileWrites()
+	d.must(d.entries("a", changes))
+	flush(t, d.Store)
+	if _, written := d.FileWrites(); written-before > 1<<20 {
+		t.Errorf("the flush has written %d kB", (written-before)>>10)
 	}
 }
 
@@ -137,38 +54,31 @@ func TestReplayIsToldOfItsBacklog(t *testing.T) {
 // A step of a listing is limited in bytes, and Apply does not wait for it.
 func TestListingOfLargeStates(t *testing.T) {
 	t.Parallel()
-	for _, f := range []uint32{former.Blocks, newest} {
-		const entities, size = 40, 100_000
-		d := newDocs(t, config(t), f)
-		for range entities {
-			d.putState(d.uuid(), size)
+	const entities, size = 40, 100_000
+	d := newDocs(t, config(t), newest)
+	for range entities {
+		d.putState(d.uuid(), size)
+	}
+	flush(t, d.Store)
+	listed := 0
+	for step := (persistence.Step{More: true}); step.More; listed += step.Count {
+		var err error
+		step, err = d.Select(persistence.Selection{Tenant: "acme", Kind: "account"}, step.Last, func(persistence.Selected) bool {
+			d.must(d.command(entity.Ref{Tenant: "acme", Kind: "other", ID: "a"}, ""))
+			return true
+		})
+		if err != nil || step.Looked*size > 1200_000 {
+			t.Fatalf("one step has read %d states: %v", step.Looked, err)
 		}
-		flush(t, d.Store)
-		listed := 0
-		for step := (persistence.Step{More: true}); step.More; listed += step.Count {
-			var err error
-			step, err = d.Select(persistence.Selection{Tenant: "acme", Kind: "account"}, step.Last, func(persistence.Selected) bool {
-				d.must(d.command(entity.Ref{Tenant: "acme", Kind: "other", ID: "a"}, ""))
-				return true
-			})
-			if err != nil || step.Looked*size > 1200_000 {
-				t.Fatalf("format %d: one step has read %d states: %v", f, step.Looked, err)
-			}
-		}
-		if listed != entities {
-			t.Errorf("format %d: %d entities were listed", f, listed)
-		}
+	}
+	if listed != entities {
+		t.Errorf("%d entities were listed", listed)
 	}
 }
 
 // Deleting an entity neither reads the large values of its table, nor deletes them in one transaction.
 func TestDeletionOfALargeTable(t *testing.T) {
-	testDeletionOfALargeTable(t, lastPacked, 10)
-	testDeletionOfALargeTable(t, newest, 2)
-}
-
-func testDeletionOfALargeTable(t *testing.T, f uint32, minCommits int) {
-	d := newDocs(t, config(t), f)
+	d := newDocs(t, config(t), newest)
 	d.fillTable("a", 100, 100_000, strconv.Itoa)
 	flush(t, d.Store)
 	before, _ := d.FileWrites()
@@ -180,7 +90,7 @@ func testDeletionOfALargeTable(t *testing.T, f uint32, minCommits int) {
 	flush(t, d.Store)
 	d.AwaitSweep()
 	commits, _ := d.FileWrites()
-	if _, live := d.FileBytes(); commits-before < minCommits || live > 100<<10 {
+	if _, live := d.FileBytes(); commits-before < 2 || live > 100<<10 {
 		t.Errorf("%d commits have left %d bytes", commits-before, live)
 	}
 }

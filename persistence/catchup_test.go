@@ -10,7 +10,6 @@ import (
 	"slices"
 	"testing"
 
-	"writ/internal/base/format/former"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
@@ -28,12 +27,9 @@ func TestSkippingRunsAgreesWithAFullScan(t *testing.T) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			cfg := config(t)
 			cfg.ExtentBytes = 4 << 10
-			h := &changeHistory{docs: newDocs(t, cfg, former.Runs), t: t}
+			h := &changeHistory{docs: newDocs(t, cfg, newest), t: t}
 			h.random = rand.New(rand.NewPCG(seed, 0))
-			for round := range 40 {
-				if round == 8 {
-					h.format = newest
-				}
+			for range 40 {
 				for range 1 + h.random.IntN(60) {
 					h.change()
 				}

@@ -45,10 +45,10 @@ func (s *shard) churn(random *rand.Rand) {
 }
 
 // A compaction ends with the content of a replica that had none, whatever is flushed between its
-// steps. It also converts the file of an older format.
+// steps.
 func TestCompactionBesideFlushes(t *testing.T) {
 	t.Parallel()
-	for seed, before := range []uint32{former.Catalog, former.Blocks, former.Catalog, former.Blocks} {
+	for seed, before := range []uint32{former.Catalog, newest, former.Purge, newest} {
 		t.Run(fmt.Sprintf("format %d, seed %d", before, seed), func(t *testing.T) {
 			t.Parallel()
 			cfg := merging(t)
@@ -68,20 +68,10 @@ func TestCompactionBesideFlushes(t *testing.T) {
 			for range 30 {
 				_ = step()
 			}
-			if before < former.Blocks {
-				if err := s.Compact(t.Context(), noPause); !errors.Is(err, persistence.ErrOldFormat) || s.Packed() || s.Outdated() {
-					t.Fatalf("an older version must be able to read the file: %v", err)
-				}
-				s.format, other.format = former.Blocks, former.Blocks
-				_ = step()
-				if !s.Outdated() {
-					t.Error("the file need not be packed")
-				}
-			}
 			steps = 0
 			noError(t, s.CompactInSteps(t.Context(), 12<<10, step))
-			if steps < 10 || !s.Packed() || s.Dump() != other.Dump() {
-				t.Fatalf("after %d steps the content differs, or is not packed", steps)
+			if steps < 10 || s.Dump() != other.Dump() {
+				t.Fatalf("after %d steps the content differs", steps)
 			}
 			_ = step()
 			noError(t, s.Close())
@@ -95,20 +85,15 @@ func TestCompactionBesideFlushes(t *testing.T) {
 // A busy node paces the copy, so more keys may arrive between two steps than one step copies.
 func TestCompactionEndsThoughKeysArriveFaster(t *testing.T) {
 	t.Parallel()
-	inBothLayouts(t, testCompactionEndsThoughKeysArriveFaster)
-}
-
-func testCompactionEndsThoughKeysArriveFaster(t *testing.T, f uint32) {
 	cfg := config(t)
 	s := newShard(t, create(t, cfg))
-	s.format = f
 	flushes := 0
 	arrive := func() error {
 		flushes++
 		if flushes > 50 {
 			return errors.New("the copy does not end")
 		}
-		for range 2 { // each flush ends a block, and a step this small copies one
+		for range 2 { // a step this small copies one key
 			r, c := s.commit(ref("hot"))
 			s.key(c, fmt.Sprint("key", s.ChangeNumber()))
 			s.must(r)
@@ -129,11 +114,7 @@ func testCompactionEndsThoughKeysArriveFaster(t *testing.T, f uint32) {
 // a table.
 func TestCompactionReturnsSpaceAndErases(t *testing.T) {
 	t.Parallel()
-	inBothLayouts(t, testCompactionReturnsSpaceAndErases)
-}
-
-func testCompactionReturnsSpaceAndErases(t *testing.T, f uint32) {
-	d := newDocs(t, config(t), f)
+	d := newDocs(t, config(t), newest)
 	secret := d.bytes(24) // compression would hide a repetitive one from this test
 	d.fillTable("other", 100, 500, func(int) string { return d.uuid() })
 	for _, deleted := range []bool{false, true} {
@@ -183,62 +164,5 @@ func TestCompactionThatEndsEarlyLeavesNothing(t *testing.T) {
 		if files, _ := filepath.Glob(cfg.Path + "*"); len(files) != 1 || open(t, cfg).Dump() != want {
 			t.Errorf("%s: the content has changed, or files are left: %v", name, files)
 		}
-	}
-}
-
-// A packed file that has outgrown its memory map is opened again, and a long read starts over.
-func TestMapGrowsBesideAScrub(t *testing.T) {
-	t.Parallel()
-	s := newShard(t, create(t, config(t)))
-	s.format = lastPacked
-	s.submitKeys(0, 20_000, 5000)
-	flush(t, s.Store)
-	s.OutgrowMap()
-	s.submitKeys(20_000, 1, 5000)
-	pauses := 0
-	if err := s.Scrub(t.Context(), func() error {
-		pauses++
-		if pauses == 1 {
-			flush(t, s.Store)
-		}
-		return nil
-	}); err != nil || pauses == 0 {
-		t.Fatalf("after %d pauses: %v", pauses, err)
-	}
-	s.submitKeys(20_001, 1, 5000)
-	flush(t, s.Store)
-	s.wantKeys(19_900, 20_002, 5000, true)
-}
-
-// bbolt remembers every rewritten page, so a packed file is reopened once there are many. That interrupts no read.
-func TestRewrittenFileIsReopened(t *testing.T) {
-	t.Parallel()
-	cfg := config(t)
-	cfg.CacheBytes = func() int64 { return 64 << 10 }
-	d := newDocs(t, cfg, lastPacked)
-	var state []byte
-	reopens := func(flushes int) bool {
-		before := d.Bolt()
-		for range flushes {
-			state = d.putState("a", 1<<20)
-			flush(t, d.Store)
-		}
-		return d.Bolt() != before
-	}
-	if reopens(1) {
-		t.Error("a small file was reopened")
-	}
-	reading, end := context.WithCancel(t.Context())
-	_, _, err := d.PinEntity(reading, ref("a"))
-	noError(t, err)
-	if reopens(4) {
-		t.Error("the file was reopened during a read")
-	}
-	end()
-	if !reopens(10) {
-		t.Error("the file was not reopened")
-	}
-	if rec, err := d.Entity(ref("a")); err != nil || !bytes.Equal(rec.GetState().GetData(), state) {
-		t.Errorf("the state has changed: %v", err)
 	}
 }

@@ -30,7 +30,7 @@ type Config struct {
 	GenerationWidth time.Duration
 	// QuickOpen is a file size in bytes. For a file of at least that size, Open checks only the headers, the list of
 	// runs and the free pages, and the caller must run [Store.Scrub] to check the rest. With 0, every file is
-	// checked in full, and so is always one of format 3 or older.
+	// checked in full.
 	QuickOpen int64
 	// TestWrite makes Open also check that the file can be written.
 	TestWrite bool
@@ -44,9 +44,7 @@ type Config struct {
 	FlushRecords  int
 	// Stores returns the number of stores on the node, which is at least 1. It may be nil.
 	Stores func() int
-	// FlushBytes is the size of unflushed data at which a flush begins at once. Before format 9, it also limits the
-	// changed bbolt pages that a flush holds in memory: to three times FlushBytes, clamped between minDirty and
-	// maxDirty.
+	// FlushBytes is the size of unflushed data at which a flush begins at once.
 	//
 	// FilterBytes limits the memory for the file's filters and indexes, and a few of its blocks. What does not fit is
 	// read from the file.

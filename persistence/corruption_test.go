@@ -20,15 +20,9 @@ import (
 // filled makes a file with something in every bucket and closes it.
 func filled(tb testing.TB, cfg persistence.Config) {
 	tb.Helper()
-	filledAs(tb, cfg, newest)
-}
-
-func filledAs(tb testing.TB, cfg persistence.Config, f uint32) {
-	tb.Helper()
 	st, err := persistence.Create(cfg)
 	noError(tb, err)
 	s := newShard(tb, st)
-	s.format = f
 	for i := range 300 {
 		from := ref(fmt.Sprint("from", i%50))
 		s.logTime += int64(time.Second)

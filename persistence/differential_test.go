@@ -59,7 +59,7 @@ func TestStoreAgreesWithAMap(t *testing.T) {
 			d.random = rand.New(rand.NewPCG(seed, 0))
 			for step := range steps {
 				d.format = min(former.Tables+uint32(step/(steps/12)), newest)
-				if step == 2*steps/3 && d.Outdated() {
+				if step == 2*steps/3 {
 					d.compact()
 				}
 				d.change()
@@ -143,9 +143,7 @@ func (d *differential) disturb() {
 		noError(d.t, d.Replace(path))
 		d.replay()
 	case 2:
-		if d.Format() >= former.Blocks {
-			d.compact()
-		}
+		d.compact()
 	default:
 		flush(d.t, d.Store)
 		clear(d.log)

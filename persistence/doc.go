@@ -21,10 +21,10 @@
 //
 // A flush appends sorted runs, and the flusher merges them in small steps between flushes. If the merges fall far
 // behind, flushes wait for them. No read holds the store's lock while it waits for the disk, and Apply fetches what
-// its records need beforehand. Before format 9, that holds only for listings.
+// its records need beforehand.
 //
-// A snapshot is a copy of the file. Replicas may differ in the layout of their files, because the hashes
-// cover only the content. [Store.Compact] converts or shrinks a file while Apply continues.
+// A snapshot is a copy of the file. The files of replicas may differ, because the hashes
+// cover only the content. [Store.Compact] shrinks a file while Apply continues.
 //
 // # Splits
 //
@@ -44,7 +44,7 @@
 //
 // A corrupt file is reported as a [*CorruptionError], and never crashes the process. A full check reads every
 // page, compares the content with its hashes, and verifies all checksums. [Open] makes that check,
-// unless [Config.QuickOpen] leaves it to [Store.Scrub]. From format 4 on, each read verifies the blocks
+// unless [Config.QuickOpen] leaves it to [Store.Scrub]. Each read verifies the blocks
 // that it uses.
 //
 // A failed read is a [*ReadError], and a panic that the file does not explain is a [*BugError].
@@ -67,11 +67,11 @@
 //	filecopy    compacts or splits a file while it changes
 //	shardfile   opens, checks, reads and writes the bbolt file
 //	lsm         stores the buckets as sorted runs, and merges them
-//	legacy      holds the layouts of formats 1 to 8
+//	oldlayout   reads the files of formats 1 to 8, for their migration
 //	table       encodes and reads the tables of a run
 //	ribbon      builds and tests filters
 //	extent      stores tables in bbolt, for reads by offset
-//	layout      defines what all layouts provide and share
+//	layout      stores and recounts the headers
 //	indexstats  counts entities by kind
 //	boltcheck   reads bbolt pages without trusting them
 //	memtable    holds unflushed writes

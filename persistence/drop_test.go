@@ -108,7 +108,7 @@ func TestWriteToADroppedTableRevivesNothing(t *testing.T) {
 // Version 0.3.0 removes the whole table with the entity, and all replicas must do the same.
 func TestTableGoesAtOnceBeforeFormat5(t *testing.T) {
 	t.Parallel()
-	d := withDeletedTable(t, former.Blocks)
+	d := withDeletedTable(t, former.DroppedTables-1)
 	d.wantDropped()
 	if n := d.storedEntries("a"); n != 0 {
 		t.Errorf("%d entries are stored", n)

@@ -18,7 +18,6 @@ import (
 	"writ/internal/base/platform/system"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/layout"
-	"writ/persistence/internal/legacy/keyindex"
 	"writ/persistence/internal/memtable"
 	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
@@ -65,9 +64,6 @@ func (s *Store) dump(raft bool) string {
 				break
 			}
 			_ = c.Each(bucket, codec.IdemKey(n, nil), keep)
-			for x, block := c.File().KeyIndex(n), uint32(0); x != nil && block < x.Blocks; block++ {
-				c.ReadOutcomes(n, block, func(tuple, record []byte) bool { return keep(codec.IdemKey(n, tuple), record) == nil })
-			}
 		}
 		pairs.Scan(func(key string, it *memtable.Item) bool {
 			fmt.Fprintf(&b, "%s %q %x\n", codec.BucketNames[bucket], key, it.Value)
@@ -101,23 +97,13 @@ func (s *Store) FilePairs(tb testing.TB, names ...string) (n int) {
 			for ok := c.First(); ok; ok = c.Next() {
 				n++
 			}
-		} else if !s.file.Packed() {
+		} else {
 			for generation := range s.file.Keys() {
 				c := v.Cursor(b, codec.IdemKey(generation, nil))
 				for ok := c.First(); ok; ok = c.Next() {
 					n++
 				}
 			}
-		} else if err := s.file.DB().View(func(tx *bolt.Tx) error {
-			idem := tx.Bucket([]byte(name))
-			return idem.ForEachBucket(func(generation []byte) error {
-				c := keyindex.NewChecker(codec.ReadNumber(string(generation)), &recordv1.Generation{})
-				return idem.Bucket(generation).ForEach(func(key, value []byte) error {
-					return c.Read(key, value, func(_, _ []byte) { n++ })
-				})
-			})
-		}); err != nil {
-			tb.Fatal(err)
 		}
 	}
 	return n
@@ -179,23 +165,12 @@ func (s *Store) ScanApplied(yield func(destination, source entity.Ref, applied *
 	return err
 }
 
-// Packed reports whether the file holds blocks and runs.
-func (s *Store) Packed() bool {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.file.Packed()
-}
-
 // Runs is the number of runs in each key generation of the file.
 func (s *Store) Runs() (runs []int) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for _, n := range slices.Sorted(maps.Keys(s.file.Keys())) {
-		if index := s.file.KeyIndex(n); index != nil {
-			runs = append(runs, len(index.Header(0).Runs))
-		} else {
-			runs = append(runs, s.file.Runs(codec.IdemBucket, n))
-		}
+		runs = append(runs, s.file.Runs(codec.IdemBucket, n))
 	}
 	return runs
 }
@@ -236,42 +211,16 @@ func (s *Store) CompactInSteps(ctx context.Context, step int64, pause Pause) err
 	return s.flusher.compact(ctx, step, pause)
 }
 
-// OutgrowMap has the next flush find the file too large for its memory map.
-func (s *Store) OutgrowMap() {
-	_ = s.flusher.do(func() error {
-		s.file.MapSize = 1
-		return nil
-	})
-}
-
-// Bolt returns the open database, which changes when the file is reopened.
+// Bolt returns the open database.
 func (s *Store) Bolt() *bolt.DB {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.file.DB()
 }
 
-// KeyHash is the hash under which runs index an idempotency key.
-func KeyHash(ref entity.Ref, commandType, key string) uint64 {
-	return keyindex.KeyHash(codec.AppendPart(codec.AppendPart(codec.AppendRef(nil, ref), commandType), key))
-}
-
 // BeginSplitInSteps is BeginSplit with steps of so many bytes.
 func (s *Store) BeginSplitInSteps(children [2]Child, step int64) (*Split, error) {
 	return s.flusher.beginSplit(children, step)
-}
-
-// OpenReads is the number of read transactions on the file.
-func (s *Store) OpenReads() int {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.file.DB().Stats().OpenTxN
-}
-
-// LimitGrowth lets every commit fail that needs the file to grow by more than the given size.
-func (s *Store) LimitGrowth(bytes int64) {
-	total, _ := s.FileBytes()
-	s.file.DB().MaxSize = int(total + bytes)
 }
 
 // FileWrites returns the number of the file's commits, and the size of the pages that they have

@@ -115,14 +115,14 @@ func timersIn(t *testing.T, stores ...*persistence.Store) map[string]int64 {
 	return all
 }
 
-// Timelines and claims agree with a map, from each layout through an upgrade, deletions, outdated removals and a split.
+// Timelines and claims agree with a map, from old formats through an upgrade, deletions, outdated removals and a split.
 func TestFinishedWorkAgreesWithAMap(t *testing.T) {
 	t.Parallel()
-	for _, first := range []uint32{former.Catalog, lastPacked, former.FinishedApart - 1} {
+	for _, first := range []uint32{former.Catalog, former.FinishedApart - 1} {
 		d := newDocs(t, config(t), first)
 		d.must(d.command(ref("first"), ""))
 		flush(t, d.Store)
-		d.format = max(first, lastPacked)
+		d.format = max(first, former.TimerPatches)
 		want := map[string]int64{}
 		for i := range 600 {
 			if i == 100 {

@@ -20,33 +20,29 @@ import (
 type flipped struct {
 	t      *testing.T
 	cfg    persistence.Config
-	format uint32
 	good   []byte
 	states map[string][]byte
 	// targets lists the offsets of the bytes that no checksum covers, by the type of their page.
 	targets map[string][]int
 }
 
-func newFlipped(t *testing.T, format uint32) *flipped {
+func newFlipped(t *testing.T) *flipped {
 	t.Helper()
 	cfg := config(t)
 	cfg.OnFailure, cfg.QuickOpen = nil, 1
-	d := newDocs(t, cfg, format)
-	f := &flipped{t: t, format: format, cfg: d.cfg, states: map[string][]byte{}, targets: map[string][]int{}}
+	d := newDocs(t, cfg, newest)
+	f := &flipped{t: t, cfg: d.cfg, states: map[string][]byte{}, targets: map[string][]int{}}
 	for i := range 700 {
-		// Values of 2,000 bytes stay in their blocks, and give leaves overflow pages.
 		id := fmt.Sprint("doc", i*7%500)
 		f.states[id] = d.putState(id, []int{200, 200, 200, 2000, 2000, 5000}[d.random.IntN(6)])
 		if i%100 == 0 {
 			flush(t, d.Store)
 		}
 	}
-	if format >= newest { // many small extents give their list a branch page
-		for i := range scaled(70) {
-			id := fmt.Sprint("large", i)
-			f.states[id] = d.putState(id, 17<<10)
-			flush(t, d.Store)
-		}
+	for i := range scaled(70) { // many small extents give their list a branch page
+		id := fmt.Sprint("large", i)
+		f.states[id] = d.putState(id, 17<<10)
+		flush(t, d.Store)
 	}
 	d.AwaitSweep()
 	noError(t, d.Close())
@@ -140,7 +136,7 @@ func (f *flipped) try(what string, at int, patch []byte, whileOpen bool) {
 			c.Mutations[0].Value.Data = make([]byte, 500+i%2*2500)
 			records = append(records, r)
 		}
-		if _, err := s.Apply(s.Meta().Index+1, 1, encodeAs(f.t, f.format, 0, records...)); err == nil {
+		if _, err := s.Apply(s.Meta().Index+1, 1, encode(f.t, 0, records...)); err == nil {
 			_ = s.WaitFlushed(f.t.Context(), math.MaxUint64)
 		}
 	}
@@ -164,11 +160,7 @@ func (f *flipped) try(what string, at int, patch []byte, whileOpen bool) {
 // One flipped bit in the structure of a page neither ends the process nor lets a write destroy more.
 func TestWritesAfterAFlipDoNoFurtherDamage(t *testing.T) {
 	t.Parallel()
-	inBothLayouts(t, testWritesAfterAFlip)
-}
-
-func testWritesAfterAFlip(t *testing.T, format uint32) {
-	f := newFlipped(t, format)
+	f := newFlipped(t)
 	const seed = 1
 	random := rand.New(rand.NewPCG(seed, 0))
 	flips := 16
@@ -189,11 +181,7 @@ func testWritesAfterAFlip(t *testing.T, format uint32) {
 // A branch page that is its own child would make bbolt recurse until the stack overflows.
 func TestBranchThatIsItsOwnChild(t *testing.T) {
 	t.Parallel()
-	inBothLayouts(t, testBranchThatIsItsOwnChild)
-}
-
-func testBranchThatIsItsOwnChild(t *testing.T, format uint32) {
-	f := newFlipped(t, format)
+	f := newFlipped(t)
 	size := *pageSize
 	for _, at := range f.targets["branch"] {
 		if at%size == 16+8 { // the first child
@@ -207,11 +195,7 @@ func testBranchThatIsItsOwnChild(t *testing.T, format uint32) {
 // Every page that is in use is recognized if the list of free pages names it, including overflow pages.
 func TestUsedPageInTheFreelistIsFound(t *testing.T) {
 	t.Parallel()
-	inBothLayouts(t, testUsedPageInTheFreelistIsFound)
-}
-
-func testUsedPageInTheFreelistIsFound(t *testing.T, format uint32) {
-	f := newFlipped(t, format)
+	f := newFlipped(t)
 	size := *pageSize
 	list, refused := f.targets["freelist"][4:], 0
 	noError(t, os.WriteFile(f.cfg.Path, f.good, 0o600))

@@ -444,27 +444,3 @@ func TestReadersBesideApplyAndFlush(t *testing.T) {
 	readers.Wait()
 	audit(t, s.Store)
 }
-
-// Short reads of a packed file share a transaction. If it outlived a flush, they would miss what was flushed, and
-// the file could never reuse a page.
-func TestFlushEndsSharedReads(t *testing.T) {
-	t.Parallel()
-	store := create(t, config(t))
-	s := newShard(t, store)
-	s.format = lastPacked
-	for version := uint64(1); version <= 3; version++ {
-		s.must(s.command(ref("a"), fmt.Sprint("key", version)))
-		flush(t, store)
-		if n := store.OpenReads(); n != 0 {
-			t.Errorf("%d read transactions are open after a flush", n)
-		}
-		for range 10 {
-			if rec, err := store.Entity(ref("a")); err != nil || rec.GetVersion() != version {
-				t.Fatalf("read %v, %v; want version %d", rec, err, version)
-			}
-		}
-		if n := store.OpenReads(); n != 1 {
-			t.Errorf("ten reads in a row left %d transactions open, want 1", n)
-		}
-	}
-}

@@ -42,8 +42,7 @@ func goldenLog(t *testing.T, s *shard) {
 	s.SetConfiguration(5, []byte("voters"))
 }
 
-// Files of every released format are read for ever. With -update the current
-// code writes the file again: that is right only before the format is released.
+// Files of every released format are read for ever.
 func TestFormat1IsReadForEver(t *testing.T) {
 	t.Parallel()
 	if binary.NativeEndian.Uint16([]byte{1, 0}) != 1 {
@@ -51,14 +50,6 @@ func TestFormat1IsReadForEver(t *testing.T) {
 	}
 	cfg := config(t)
 	file, words := filepath.Join("testdata", "format1.shard"), filepath.Join("testdata", "format1.txt")
-	if *update {
-		s := newShard(t, create(t, cfg))
-		s.format = 1
-		goldenLog(t, s)
-		noError(t, s.Close())
-		copyFile(t, cfg.Path, file)
-		noError(t, os.WriteFile(words, []byte(open(t, cfg).Dump()), 0o600))
-	}
 	cfg.Path = filepath.Join(t.TempDir(), "shard")
 	copyFile(t, file, cfg.Path)
 	want, err := os.ReadFile(words)

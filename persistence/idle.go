@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"writ/actors/entity"
-	"writ/internal/base/format/former"
 	"writ/internal/base/util/protoref"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/shardfile"
@@ -18,7 +17,7 @@ import (
 // LaneFloor returns 0 if the emitter's new lanes begin at 1.
 func (s *Store) LaneFloor(source entity.Ref) (floor uint64, err error) {
 	err = s.readPurge(func(v *shardfile.View) error {
-		if s.machine.Header.Format >= former.IdleLanes {
+		if s.machine.Rules().RemovesIdleLanes() {
 			floor = v.LaneFloor(codec.StateKey(source))
 		}
 		return nil

@@ -143,27 +143,13 @@ func payload(text string) *recordv1.Payload {
 // newest is the format of every test that names none. Unlike format.Max, the build tag "next" does not raise it.
 const newest = format.Note - 1
 
-// lastPacked is the newest format whose files are changed in place.
-const lastPacked = former.Runs - 1
-
-// inBothLayouts runs a test with the format of a packed file, and with that of one that holds runs.
-func inBothLayouts(t *testing.T, test func(t *testing.T, format uint32)) {
-	t.Helper()
-	for _, f := range []uint32{lastPacked, newest} {
-		t.Run(fmt.Sprint("format", f), func(t *testing.T) {
-			t.Parallel()
-			test(t, f)
-		})
-	}
-}
-
 // formatOf returns the format in which a seed checks a law. Even seeds get the newest one. Odd seeds get the
-// older packed formats in turn, beginning with the previous one.
+// formats that have splits in turn, beginning with the previous one.
 func formatOf(seed uint64) uint32 {
 	if seed%2 == 0 {
 		return newest
 	}
-	return newest - 1 - uint32(seed/2%uint64(newest-former.Blocks))
+	return newest - 1 - uint32(seed/2%uint64(newest-former.Splits))
 }
 
 func encode(tb testing.TB, logTime int64, records ...*recordv1.Record) []byte {

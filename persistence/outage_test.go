@@ -58,7 +58,7 @@ func TestStoreReportsWhileItIsLocked(t *testing.T) {
 	if _, live := o.FileBytes(); index != want || live == 0 || o.Format() != newest || o.Progress().Changes != 1000 {
 		t.Errorf("it reports %d bytes and %+v", live, o.Progress())
 	}
-	if o.MemoryBytes() <= o.UnflushedBytes() || o.Outdated() {
-		t.Errorf("it reports %d bytes of memory, %d unflushed; outdated: %t", o.MemoryBytes(), o.UnflushedBytes(), o.Outdated())
+	if o.MemoryBytes() <= o.UnflushedBytes() {
+		t.Errorf("it reports %d bytes of memory, %d unflushed", o.MemoryBytes(), o.UnflushedBytes())
 	}
 }

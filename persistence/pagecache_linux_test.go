@@ -17,7 +17,6 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/format/former"
 	"writ/internal/base/platform/system"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -47,16 +46,11 @@ func needExt4(tb testing.TB, path string) {
 
 func TestOutcomesOfALargeFileLeaveThePageCache(t *testing.T) {
 	t.Parallel()
-	inBothLayouts(t, testOutcomesLeaveThePageCache)
-}
-
-func testOutcomesLeaveThePageCache(t *testing.T, f uint32) {
 	needExt4(t, t.TempDir())
 	for cacheBytes, evicted := range map[int64]bool{64 << 10: true, 1 << 30: false} {
 		cfg := configOnDisk(t)
 		cfg.CacheBytes = func() int64 { return cacheBytes }
 		s := newShard(t, create(t, cfg))
-		s.format = f
 		var records []*recordv1.Record
 		for i := range 2000 {
 			r, reply := s.command(ref("a"), fmt.Sprint(i)), []byte(nil)
@@ -95,11 +89,7 @@ func (d *docs) reopenCold() {
 
 func TestScrubLeavesThePageCacheAlone(t *testing.T) {
 	t.Parallel()
-	inBothLayouts(t, testScrubLeavesThePageCacheAlone)
-}
-
-func testScrubLeavesThePageCacheAlone(t *testing.T, f uint32) {
-	d := newDocs(t, configOnDisk(t), f)
+	d := newDocs(t, configOnDisk(t), newest)
 	for range 5000 {
 		d.putState(d.uuid(), 1000)
 	}
@@ -166,76 +156,50 @@ func majorFaults() int64 {
 	return int64(usage.Majflt) //nolint:unconvert // 32 bits on some systems
 }
 
-// A large state in a packed file that is not cached is read with few accesses to the disk. The test is not parallel, because it
-// counts the page faults of the whole process.
-func TestLargeStateIsPrefetched(t *testing.T) {
-	const size, maxFaults = 2 << 20, 50
-	d := newDocs(t, configOnDisk(t), lastPacked)
-	id := d.uuid()
-	d.putState(id, size)
-	flush(t, d.Store)
-	d.reopenCold()
-	before := majorFaults()
-	rec, err := d.Entity(ref(id))
-	if faults := majorFaults() - before; err != nil || len(rec.GetState().GetData()) < size || faults > maxFaults {
-		t.Errorf("%d major faults for %d bytes: %v", faults, len(rec.GetState().GetData()), err)
-	}
-}
-
 // The pages of expired keys are not read while a flush holds its slot. The test is not parallel,
 // because it counts the page faults of the whole process.
 func TestExpiryReadsNoColdPagesInAFlush(t *testing.T) {
 	const keys, replyBytes, maxFaults = 8000, 2000, 200
-	for _, f := range []uint32{former.Blocks, lastPacked, newest} {
-		var worst atomic.Int64
-		cfg := configOnDisk(t)
-		cfg.Flushing = func() func() {
-			before := majorFaults()
-			return func() { worst.Store(max(worst.Load(), majorFaults()-before)) }
-		}
-		d := newDocs(t, cfg, f)
-		d.logTime = 1
-		for i := range keys {
-			r, c := d.commit(ref("a"))
-			d.key(c, fmt.Sprint(i))
-			c.Outcome.Reply.Data = d.bytes(replyBytes)
-			d.must(r)
-		}
-		flush(t, d.Store)
-		d.reopenCold()
-		_, before := d.FileBytes()
-		commits, _ := d.FileWrites()
-		worst.Store(0)
-		faults := majorFaults()
-		d.logTime = 2 * window
-		d.must(d.expire(uint64(d.logTime / int64(width))))
-		flush(t, d.Store)
-		if f != former.Blocks { // a restart in the middle of the sweep
-			noError(t, d.Close())
-			d.cfg.QuickOpen = 0
-			d.reopen()
-		}
-		d.AwaitSweep()
-		now, _ := d.FileWrites()
-		t.Logf("format %d: %d major faults in %d commits, %d of them in the flush", f, majorFaults()-faults, now-commits, worst.Load())
-		if worst.Load() > maxFaults || f == lastPacked && now-commits < keys*replyBytes/(8<<20) {
-			t.Error("the generation was not deleted in small steps outside of the flush")
-		}
-		if _, after := d.FileBytes(); after > before/100 {
-			t.Errorf("format %d: %d of %d bytes are left", f, after, before)
-		}
+	var worst atomic.Int64
+	cfg := configOnDisk(t)
+	cfg.Flushing = func() func() {
+		before := majorFaults()
+		return func() { worst.Store(max(worst.Load(), majorFaults()-before)) }
+	}
+	d := newDocs(t, cfg, newest)
+	d.logTime = 1
+	for i := range keys {
+		r, c := d.commit(ref("a"))
+		d.key(c, fmt.Sprint(i))
+		c.Outcome.Reply.Data = d.bytes(replyBytes)
+		d.must(r)
+	}
+	flush(t, d.Store)
+	d.reopenCold()
+	_, before := d.FileBytes()
+	commits, _ := d.FileWrites()
+	worst.Store(0)
+	faults := majorFaults()
+	d.logTime = 2 * window
+	d.must(d.expire(uint64(d.logTime / int64(width))))
+	flush(t, d.Store)
+	noError(t, d.Close()) // a restart in the middle of the sweep
+	d.cfg.QuickOpen = 0
+	d.reopen()
+	d.AwaitSweep()
+	now, _ := d.FileWrites()
+	t.Logf("%d major faults in %d commits, %d of them in the flush", majorFaults()-faults, now-commits, worst.Load())
+	if worst.Load() > maxFaults {
+		t.Error("the generation was not deleted outside of the flush")
+	}
+	if _, after := d.FileBytes(); after > before/100 {
+		t.Errorf("%d of %d bytes are left", after, before)
 	}
 }
 
-// A quick open reads the list of runs. In a packed file, it reads the branch pages, and at most one leaf for each free
-// page. The test is not parallel, because it counts the disk reads of the whole process.
+// A quick open reads only the list of runs. The test is not parallel, because it counts the disk reads of the whole process.
 func TestQuickOpenReadsFewPages(t *testing.T) {
-	testQuickOpenReadsFewPages(t, lastPacked)
-	testQuickOpenReadsFewPages(t, newest)
-}
-
-func testQuickOpenReadsFewPages(t *testing.T, f uint32) {
-	d := newDocs(t, configOnDisk(t), f)
+	d := newDocs(t, configOnDisk(t), newest)
 	ids := make([]string, 10_000)
 	for i := range ids {
 		ids[i] = d.uuid()
@@ -254,7 +218,7 @@ func testQuickOpenReadsFewPages(t *testing.T, f uint32) {
 		total, live := d.FileBytes()
 		read := 512 * int64(after.Inblock-before.Inblock) //nolint:unconvert // 32 bits on some systems
 		t.Logf("%d kB were read of %d kB, of which %d kB are free", read>>10, total>>10, (total-live)>>10)
-		if read > live/30+total-live || f == newest && read > 128<<10 {
+		if read > live/30+total-live || read > 128<<10 {
 			t.Error("the open has read too much")
 		}
 	}

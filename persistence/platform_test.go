@@ -10,7 +10,6 @@ import (
 	"sync"
 	"testing"
 
-	"writ/internal/base/format/former"
 	"writ/internal/base/platform/system"
 	"writ/persistence"
 )
@@ -73,13 +72,8 @@ func TestFilesWithAnyPageSizeOpen(t *testing.T) {
 
 func TestFileOutgrowsASmallMap(t *testing.T) {
 	t.Parallel()
-	inBothLayouts(t, testFileOutgrowsASmallMap)
-	t.Run("plain", func(t *testing.T) { testFileOutgrowsASmallMap(t, former.Catalog) })
-}
-
-func testFileOutgrowsASmallMap(t *testing.T, f uint32) {
 	const mapSize = 128 << 10
-	d := newDocs(t, config(t).WithMapSize(mapSize), f)
+	d := newDocs(t, config(t).WithMapSize(mapSize), newest)
 	stop := readMeanwhile(t, d.Store)
 	defer stop()
 	states := map[string][]byte{}
@@ -157,16 +151,14 @@ func TestClosedFileIsReopenedIfItStays(t *testing.T) {
 func TestOnlyAThrowawayStoreSkipsSyncs(t *testing.T) {
 	t.Parallel()
 	for _, throwaway := range []bool{false, true} {
-		for _, f := range []uint32{lastPacked, newest} {
-			cfg := config(t)
-			cfg.Throwaway = throwaway
-			d := newDocs(t, cfg, f)
-			d.putState("a", 100)
-			flush(t, d.Store)
-			d.AwaitSweep()
-			if db := d.Bolt(); db.NoSync != throwaway || db.NoGrowSync != throwaway {
-				t.Errorf("format %d: with Throwaway %v, NoSync is %v and NoGrowSync is %v", f, throwaway, db.NoSync, db.NoGrowSync)
-			}
+		cfg := config(t)
+		cfg.Throwaway = throwaway
+		d := newDocs(t, cfg, newest)
+		d.putState("a", 100)
+		flush(t, d.Store)
+		d.AwaitSweep()
+		if db := d.Bolt(); db.NoSync != throwaway || db.NoGrowSync != throwaway {
+			t.Errorf("with Throwaway %v, NoSync is %v and NoGrowSync is %v", throwaway, db.NoSync, db.NoGrowSync)
 		}
 	}
 }

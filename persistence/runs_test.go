@@ -7,7 +7,6 @@ import (
 	"slices"
 	"testing"
 
-	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -35,10 +34,6 @@ func (s *shard) wantKeys(first, end, entities int, remembered bool) {
 // or not its filter is in memory.
 func TestKeysInRuns(t *testing.T) {
 	t.Parallel()
-	inBothLayouts(t, testKeysInRuns)
-}
-
-func testKeysInRuns(t *testing.T, f uint32) {
 	for name, filters := range map[string]int64{"filters in memory": 1 << 20, "filters in the file": 0} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -46,7 +41,6 @@ func testKeysInRuns(t *testing.T, f uint32) {
 			random, cfg := rand.New(rand.NewPCG(seed, 0)), config(t)
 			cfg.FilterBytes = func() int64 { return filters }
 			s, keys := newShard(t, create(t, cfg)), 0
-			s.format = f
 			var ends []int
 			for range 3 {
 				s.logTime += int64(width)
@@ -92,46 +86,11 @@ func testKeysInRuns(t *testing.T, f uint32) {
 	}
 }
 
-func TestKeysWithTheSameHash(t *testing.T) {
-	t.Parallel()
-	seen := map[uint64]string{}
-	var first, second string
-	for i := 0; first == ""; i++ { // 32 bits collide after about 80,000
-		second = fmt.Sprint("key", i)
-		hash := persistence.KeyHash(ref("a"), "test.Do", second)
-		first, seen[hash] = seen[hash], second
-	}
-	s := newShard(t, create(t, config(t)))
-	s.format = lastPacked // it indexes keys by their hashes
-	s.must(s.command(ref("a"), first))
-	flush(t, s.Store)
-	if r, err := s.Key(ref("a"), "test.Do", []byte(second)); r != nil || err != nil {
-		t.Fatalf("%s was never used: %v, %v", second, r, err)
-	}
-	s.must(s.command(ref("a"), second))
-	flush(t, s.Store)
-	for _, key := range []string{first, second} {
-		if r, err := s.Key(ref("a"), "test.Do", []byte(key)); err != nil || string(r.GetOutcome().GetReply().GetData()) != "done "+key {
-			t.Errorf("%s: %v, %v", key, r, err)
-		}
-	}
-}
-
 // A key that looks like a UUID, with a real fingerprint, stays within the size that the manual gives.
 func TestBytesPerKey(t *testing.T) {
 	t.Parallel()
-	packed, runs := bytesPerKey(t, lastPacked), bytesPerKey(t, newest)
-	t.Logf("%d bytes per key, and %d in a packed file", runs, packed)
-	if packed > 200 || runs > packed {
-		t.Error("want at most 200, and no more than in a packed file")
-	}
-}
-
-func bytesPerKey(t *testing.T, format uint32) int64 {
-	t.Helper()
 	const flushes, perFlush = 8, 2500
 	s := newShard(t, create(t, config(t)))
-	s.format = format
 	for f := range flushes {
 		var records []*recordv1.Record
 		for i := range perFlush {
@@ -146,7 +105,9 @@ func bytesPerKey(t *testing.T, format uint32) int64 {
 	}
 	s.AwaitSweep()
 	_, live := s.FileBytes()
-	return live / (flushes * perFlush)
+	if size := live / (flushes * perFlush); size > 200 {
+		t.Errorf("a key takes %d bytes, want at most 200", size)
+	}
 }
 
 // A lookup that has missed must not hide what is written afterwards: not in a level that is large

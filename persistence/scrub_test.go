@@ -57,13 +57,9 @@ func TestNoAnswerFromDamagedData(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
-	inBothLayouts(t, testNoAnswerFromDamagedData)
-}
-
-func testNoAnswerFromDamagedData(t *testing.T, f uint32) {
 	const seed = 5
 	cfg := config(t)
-	filledAs(t, cfg, f)
+	filled(t, cfg)
 	cfg.QuickOpen, cfg.OnFailure = 1, nil
 	s := open(t, cfg)
 	want, err := answers(s)

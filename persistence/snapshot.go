@@ -24,9 +24,9 @@ import (
 //
 // The function "progress", unless it is nil, is told the size of the copy between its steps. An error ends the copy.
 func (s *Store) CopyFile(ctx context.Context, dir string, progress func(written int64) error) (path string, meta *recordv1.ShardMeta, err error) {
-	path, verified, err := s.copyFile(ctx, dir, progress)
+	path, err = s.copyFile(ctx, dir, progress)
 	if err == nil {
-		if meta, err = shardfile.Verify(path, s.cfg.fileOptions(0, quickIf(verified))); err != nil {
+		if meta, err = shardfile.Verify(path, s.cfg.fileOptions(0, quickIf(true))); err != nil {
 			err = errors.Join(err, os.Remove(path))
 		}
 	}
@@ -47,18 +47,17 @@ func quickIf(verified bool) int64 {
 	return 0
 }
 
-func (c *contents) copyFile(ctx context.Context, dir string, progress func(int64) error) (path string, verified bool, err error) {
+func (c *contents) copyFile(ctx context.Context, dir string, progress func(int64) error) (string, error) {
 	f, err := os.CreateTemp(dir, "copy-*"+TempSuffix)
 	if err != nil {
-		return "", false, err
+		return "", err
 	}
-	err = c.scanned(ctx, func(s *scan) (err error) {
+	err = c.scanned(ctx, func(s *scan) error {
 		s.Pause = c.untilPinned(s, c.cfg.Yield())
 		if progress != nil {
 			s.Pause = reportingSize(f, progress, s.Pause)
 		}
-		verified, err = s.CopyFile(f)
-		return err
+		return s.CopyFile(f)
 	})
 	if err == nil {
 		err = fault.Point(fault.Snapshot)
@@ -67,9 +66,9 @@ func (c *contents) copyFile(ctx context.Context, dir string, progress func(int64
 		err = system.SyncAndEvict(f)
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
-		return "", false, errors.Join(err, os.Remove(f.Name()))
+		return "", errors.Join(err, os.Remove(f.Name()))
 	}
-	return f.Name(), verified, nil
+	return f.Name(), nil
 }
 
 // reportingSize returns a Pause that also reports the size of a file.

@@ -31,7 +31,7 @@ spec:
     - {name: grpc, port: 7400, targetPort: grpc}
     - {name: http-api, port: 7404, targetPort: http-api}
     - {name: hooks, port: 7405, targetPort: hooks}
-    - {name: http, port: 7401, targetPort: http-api} # for clients of 0.3.0; remove it when they use 7404
+    - {name: http, port: 7401, targetPort: http-api} # the former port; remove it when all clients use 7404
 ---
 apiVersion: apps/v1
 kind: StatefulSet

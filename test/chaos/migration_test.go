@@ -125,7 +125,7 @@ func TestProcessMigration(t *testing.T) {
 		m.finish()
 		m.kill("n1")
 		m.run(m.first, "n1")
-		m.refuses("n1", "under a newer version of the program")
+		m.refuses("n1", "is of format 11")
 	})
 	t.Run("killed, and one is lost for good", func(t *testing.T) {
 		m := startMigration(t, ProcessConfig{})

@@ -18,6 +18,8 @@ import (
 	"writ/actors/entity"
 	points "writ/internal/base/fault"
 	"writ/internal/tools/suite"
+	"writ/persistence"
+	"writ/persistence/persistencetest"
 	v1 "writ/proto/writ/combined/v1"
 )
 
@@ -28,7 +30,7 @@ const (
 	// syncMark begins each line in which a child process names the call site of a sync.
 	syncMark = "SYNC "
 
-	// fileRewritten counts compactions and conversions.
+	// fileRewritten counts compactions.
 	fileRewritten = "a shard file is rewritten"
 
 	// keptEntries is the least number of entries that a trimmed Raft log can keep.
@@ -61,6 +63,7 @@ func allOperations() []operation {
 		{"split", 1, (*trial).split, (*trial).resumeSplit},
 		{"compaction", 1, (*trial).compact, (*trial).restart},
 		{"merge", 1, (*trial).merge, (*trial).restart},
+		{"migration", 1, (*trial).migrate, (*trial).restart},
 	}
 }
 
@@ -93,6 +96,7 @@ var redundantSyncs = map[string]string{
 	"replica.group.receive>Sync":                   "installing the snapshot syncs it again",
 	"backup.rebuild.download.func2>Sync":           "writing the new cluster's header syncs the file again",
 	"filecopy.Copy.Create>CreateTarget":            "the first write syncs the file again",
+	"shardfile.migration.rewrite>createEmpty":      "the first write syncs the file again",
 	"replica.Host.prepareDir>MkdirAll":             "writing the node's identity syncs the data directory again",
 }
 
@@ -340,6 +344,22 @@ func (t *trial) merge() {
 		}
 	}
 	t.must(violated("runs are merged", "no merge has taken several steps"))
+}
+
+// migrate gives the node's file an old layout, and starts the node on it. The log still has the last commands.
+func (t *trial) migrate() {
+	t.killNode(t.victim)
+	files, err := filepath.Glob(filepath.Join(t.victim.dir, "shards", "*.db"))
+	t.must(err)
+	(&process{machine: t.victim}).run(func() { t.must(persistencetest.Downgrade(files[0])) })
+	t.watch(func() error {
+		t.startNode(t.victim)
+		t.awaitReady(t.victim)
+		if persistence.NeedsMigration(files[0]) {
+			return violated("a node migrates its files", "%s is still old", files[0])
+		}
+		return nil
+	})
 }
 
 func splitCommand() []string { return []string{"cluster", "split", "--to", "2", "--wait", "1m"} }

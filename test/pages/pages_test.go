@@ -61,7 +61,7 @@ func TestPagesNameTestsThatExist(t *testing.T) {
 // walkPages shows the pages at the root and in docs, by their paths from the root.
 func walkPages(t *testing.T, show func(path, text string)) {
 	t.Helper()
-	for _, page := range []string{"README.md", "CHANGELOG.md", "OLDER-VERSIONS.md", "CONTRIBUTING.md", "SECURITY.md", guidesCode, sagasCode, agentCode, "test/README.md"} {
+	for _, page := range []string{"README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", guidesCode, sagasCode, agentCode, "test/README.md"} {
 		text, err := os.ReadFile(filepath.Join(root, page))
 		if err != nil {
 			t.Fatal(err)

@@ -97,7 +97,7 @@ connectors:
   secretName: ""
 
 service:
-  # Also publish the HTTP API on port 7401, as the manifests of Writ 0.3.0 did.
+  # Also publish the HTTP API on its former port, 7401.
   legacyHTTPPort: false
 
 networkPolicy:

@@ -85,7 +85,7 @@ func (all tables) dropLogTimes(t *testing.T) {
 		rewrite(entry, func() { entry.LogTime = 0 })
 		rewrite(header, func() {
 			if j := header.GetJournals()[0]; j.GetLast() == 1 {
-				j.OldestLogTime = 0
+				j.SeenThrough, j.SeenAt = 1, 1 // the first commit has noted when it saw the entry
 			}
 		})
 	}

@@ -51,6 +51,7 @@ type Node struct {
 
 	inner      atomic.Pointer[Parts]
 	stopping   atomic.Bool
+	migration  atomic.Value                       // a string; see NoteMigration
 	awaited    atomic.Pointer[[]sink.AttemptName] // the attempts that keep a stopping node from exiting
 	departures departures
 	wasReady   readyHistory
@@ -63,6 +64,9 @@ func (n *Node) Parts() *Parts { return n.inner.Load() }
 
 // SetParts sets the components that [Node.Parts] returns. Call it once all of them are open.
 func (n *Node) SetParts(p *Parts) { n.inner.Store(p) }
+
+// NoteMigration sets the progress of the migration of old shard files, which the readiness shows. It is "" if none runs.
+func (n *Node) NoteMigration(progress string) { n.migration.Store(progress) }
 
 // BeginStop marks the node as stopping: it is no longer ready and accepts no leadership.
 func (n *Node) BeginStop() { n.stopping.Store(true) }

@@ -128,6 +128,10 @@ func (n *Node) unready(p *Parts, placed []*nodev1.ShardPlacement) Readiness {
 			r.Reasons["network"] = advice
 		}
 	}
+	if progress, _ := n.migration.Load().(string); progress != "" {
+		r.Reasons["migration"] = progress
+		return r
+	}
 	if p == nil {
 		part := "formation"
 		if _, _, lost := n.Identity.Loss(); lost {

@@ -33,7 +33,6 @@ type Tx struct {
 	// validated holds the ids of the pages that have passed checkLayout. It is nil in a read-only
 	// transaction, which skips that check.
 	validated map[uint64]bool
-	dirty     int64
 	// prepared is the id of the leaf that validateForDelete checked last, so that further deletions from that
 	// leaf can skip the check.
 	prepared uint64
@@ -60,7 +59,6 @@ func (t *Tx) node(id uint64, keyInParent []byte) page {
 	if t.validated != nil && !t.validated[id] {
 		codec.Must(p.checkLayout(t.pageSize))
 		t.validated[id] = true
-		t.dirty += int64(len(p))
 	}
 	return p
 }

@@ -6,7 +6,7 @@ import (
 	"writ/persistence/internal/codec"
 )
 
-// Reader reads a [Layout]. It is not safe for concurrent use. The values that it returns are valid until it
+// Reader reads a file. It is not safe for concurrent use. The values that it returns are valid until it
 // is reset or closed.
 type Reader interface {
 	// Reset begins a new read.
@@ -62,7 +62,7 @@ func (v Value) Size() int64 {
 	return int64(len(v.Bytes))
 }
 
-// Mode says how a [Reader] gets data that is not in memory. A layout may treat all modes as Blocking.
+// Mode says how a [Reader] gets data that is not in memory.
 type Mode uint8
 
 const (

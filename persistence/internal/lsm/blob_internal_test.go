@@ -10,18 +10,15 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"writ/internal/base/format"
-	"writ/internal/base/format/former"
 	"writ/persistence/internal/extent"
 	"writ/persistence/internal/layout"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
 // fullSized returns a model with the sizes of a node.
-func fullSized(t *testing.T, f uint32) *model {
+func fullSized(t *testing.T) *model {
 	t.Helper()
 	m := newModel(t, 1)
-	m.format = f
 	m.file.Sizes = SizesFor(2 << 20)
 	return m
 }
@@ -57,24 +54,22 @@ func (m *model) storedBytes() int64 {
 	return stored + t.blobUsed
 }
 
-func TestLargeValuesAreCompressedFromTheirFormatOn(t *testing.T) {
+func TestLargeValuesAreCompressed(t *testing.T) {
 	t.Parallel()
-	for _, f := range []uint32{former.Runs, former.CompressedBlobs} {
-		for _, size := range []int64{20_000, compressedSection, compressedSection + 1, 3<<20 + 7} {
-			m := fullSized(t, f)
-			value := append(m.noise(int(size/20)), bytes.Repeat([]byte("order line "), int(size))...)[:size]
-			m.flush(map[string][]byte{name(1): value})
-			m.reopen()
-			if stored := m.storedBytes(); (stored < size/5) != (f == former.CompressedBlobs) {
-				t.Errorf("format %d stores %d bytes in %d", f, size, stored)
-			}
-			r := m.file.NewReader()
-			for range 20 {
-				from := m.random.Int64N(size)
-				to := min(size, from+m.random.Int64N(size))
-				if !bytes.Equal(r.Load(r.Get(bucket, name(1)), from, to), value[from:to]) {
-					t.Fatalf("format %d misreads the bytes %d to %d of %d", f, from, to, size)
-				}
+	for _, size := range []int64{20_000, compressedSection, compressedSection + 1, 3<<20 + 7} {
+		m := fullSized(t)
+		value := append(m.noise(int(size/20)), bytes.Repeat([]byte("order line "), int(size))...)[:size]
+		m.flush(map[string][]byte{name(1): value})
+		m.reopen()
+		if stored := m.storedBytes(); stored >= size/5 {
+			t.Errorf("%d bytes are stored in %d", size, stored)
+		}
+		r := m.file.NewReader()
+		for range 20 {
+			from := m.random.Int64N(size)
+			to := min(size, from+m.random.Int64N(size))
+			if !bytes.Equal(r.Load(r.Get(bucket, name(1)), from, to), value[from:to]) {
+				t.Fatalf("the bytes %d to %d of %d are misread", from, to, size)
 			}
 		}
 	}
@@ -85,7 +80,7 @@ func TestCompressibleDataHidesNoDeletedData(t *testing.T) {
 	const small, large = 10_000, 40_000
 	for _, kept := range []int{small, large} {
 		for _, removed := range []int{small, large} {
-			m := fullSized(t, former.CompressedBlobs)
+			m := fullSized(t)
 			m.fill(1, 200, func() []byte { return make([]byte, kept) })
 			want := m.storedBytes()
 			m.fill(2, 5, func() []byte { return m.noise(removed) })
@@ -119,7 +114,7 @@ func (d badSector) Read(b []byte, at int64) error {
 
 func TestGarbageWithADamagedHeadIsFreed(t *testing.T) {
 	t.Parallel()
-	m := fullSized(t, format.Max)
+	m := fullSized(t)
 	m.flush(m.changes())
 	reports := 0
 	m.file.DamagedGarbage = func(error) { reports++ }
@@ -131,20 +126,20 @@ func TestGarbageWithADamagedHeadIsFreed(t *testing.T) {
 			_, err := m.file.db.Raw.WriteAt([]byte{0xfe}, g.extent.At-back-1)
 			must(t, err)
 		}
-		m.adopt(m.file.Sweep(0))
+		m.adopt(m.file.Sweep())
 	}
 	if reports < extent.HeadSize() {
 		t.Errorf("%d heads were reported", reports)
 	}
 	m.flush(m.changes())
 	m.file.Disk = badSector{m.file.Disk, m.file.garbage[0].extent.At - 1}
-	m.adopt(m.file.Sweep(0))
+	m.adopt(m.file.Sweep())
 	m.deleteAll()
 }
 
 func TestReplacedValueIsNotNeeded(t *testing.T) {
 	t.Parallel()
-	m := fullSized(t, format.Max)
+	m := fullSized(t)
 	m.file.Sizes.smallRuns = 0
 	m.fill(1, 4, func() []byte { return m.noise(20_000) })
 	m.fill(1, 1, deleted)

@@ -7,7 +7,6 @@ import (
 	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/extent"
-	"writ/persistence/internal/layout"
 	"writ/persistence/internal/table"
 )
 
@@ -101,7 +100,7 @@ func (c *change) stage(noSync bool) error {
 }
 
 // publish writes the rest, and makes the next version the file's. The function "also" runs in the same transaction.
-func (c *change) publish(f *File, noSync bool, also func(root *boltcheck.Bucket) error) (layout.Layout, error) {
+func (c *change) publish(f *File, noSync bool, also func(root *boltcheck.Bucket) error) (*File, error) {
 	defer c.forgetWritten()
 	err := c.commit(c.next, c.dropped, noSync, func(tx *extent.Tx) error {
 		if err := c.write(tx); err != nil {

@@ -1,4 +1,4 @@
-// Package lsm is the layout of shard files from format 9 on: log-structured merge trees inside one bbolt file.
+// Package lsm is the layout of shard files: log-structured merge trees inside one bbolt file.
 //
 // Each bucket is a tree, and so is each generation of idempotency keys. A tree is a list of sorted runs, and a key's
 // entry in the newest run that has one counts. A run is a list of tables (package table) with disjoint key ranges.

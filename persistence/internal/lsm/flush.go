@@ -47,9 +47,8 @@ type flush struct {
 	headers map[uint64]generationHeader
 }
 
-// Write implements [layout.Layout].
-func (f *File) Write(b *layout.Batch) (layout.Layout, error) {
-	f.format = b.Header.Format
+// Write stores a batch atomically, and syncs it.
+func (f *File) Write(b *layout.Batch) (*File, error) {
 	w := &flush{change: f.newChange(), Batch: b, headers: maps.Clone(f.headers)}
 	for _, step := range []func() error{w.writeBuckets, w.writeStats, w.writeKeys, w.dropExpired} {
 		if err := step(); err != nil {
@@ -164,7 +163,7 @@ func (w *flush) writeTree(id treeID, changes changes, replaced int64) error {
 	t := w.next.edit(id)
 	t.obsolete += replaced
 	t.settled = false
-	t.summarize(w.Header.GetFormat())
+	t.summarize()
 	t.gaps = t.gaps.without(changes)
 	place, output, absorbed := w.chooseRun(t, first)
 	out := &runWriter{change: w.change, tree: t, run: output, older: t.runs[:place], expected: size}

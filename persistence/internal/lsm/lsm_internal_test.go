@@ -16,7 +16,6 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"writ/actors/entity"
-	"writ/internal/base/format/former"
 	"writ/internal/base/platform/system"
 	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/codec"
@@ -40,7 +39,6 @@ type model struct {
 	pinned map[layout.Reader]map[string][]byte
 	// head and tail are the ends of a queue in the table of entity 0.
 	head, tail int
-	format     uint32
 }
 
 func must(tb testing.TB, err error) {
@@ -67,10 +65,7 @@ func TestTreesAgreeWithAMap(t *testing.T) {
 		t.Run(fmt.Sprint("SEED=", seed), func(t *testing.T) {
 			t.Parallel()
 			m := newModel(t, seed)
-			for i := range 400 {
-				if i == 100 {
-					m.format = former.CompressedBlobs
-				}
+			for range 400 {
 				m.step()
 				m.compare(m.file.NewReader(), m.want)
 			}
@@ -177,7 +172,7 @@ func (m *model) changes() map[string][]byte {
 }
 
 // write passes changes to the file, and returns the content that they lead to.
-func (m *model) write(changes map[string][]byte) (layout.Layout, map[string][]byte, error) {
+func (m *model) write(changes map[string][]byte) (*File, map[string][]byte, error) {
 	var digest xxhash.Digest
 	level, next := memtable.NewLevel(), maps.Clone(m.want)
 	for key, value := range changes {
@@ -189,7 +184,7 @@ func (m *model) write(changes map[string][]byte) (layout.Layout, map[string][]by
 			delete(next, key)
 		}
 	}
-	header := &recordv1.ShardMeta{Format: m.format, Hashes: make([]uint64, codec.BucketCount)}
+	header := &recordv1.ShardMeta{Hashes: make([]uint64, codec.BucketCount)}
 	for key, value := range next {
 		header.Hashes[bucket-1] += codec.PairHash(&digest, bucket, key, value)
 	}
@@ -203,9 +198,9 @@ func (m *model) flush(changes map[string][]byte) {
 	m.want = next
 }
 
-func (m *model) adopt(file layout.Layout, err error) {
+func (m *model) adopt(file *File, err error) {
 	must(m.t, err)
-	m.file, _ = file.(*File)
+	m.file = file
 }
 
 func (m *model) step() {
@@ -217,7 +212,7 @@ func (m *model) step() {
 	case n < 85:
 		m.adopt(m.file.Merge())
 	case n < 88:
-		m.adopt(m.file.Sweep(0))
+		m.adopt(m.file.Sweep())
 	case n < 92:
 		r := m.file.NewReader()
 		r.Pin()
@@ -333,7 +328,7 @@ func (m *model) deleteAll() {
 			m.t.Fatal("the merges do not end")
 		}
 		m.adopt(m.file.Merge())
-		m.adopt(m.file.Sweep(0))
+		m.adopt(m.file.Sweep())
 	}
 	if m.file.sum != 0 || m.file.Cache.Bytes() > 1<<20 {
 		m.t.Errorf("extents are left: %+v", m.file.Status())

@@ -5,7 +5,6 @@ import (
 
 	"writ/internal/base/fault"
 	"writ/persistence/internal/boltcheck"
-	"writ/persistence/internal/layout"
 )
 
 // A step ends when it has written one extent, or read stepReads times as much. It then takes about as long as a flush.
@@ -16,7 +15,7 @@ const stepReads = 4
 const MergeSpace = 16 << 20
 
 // Merge takes one step of the most urgent merge, if any is due. Readers see the same data afterwards.
-func (f *File) Merge() (layout.Layout, error) {
+func (f *File) Merge() (*File, error) {
 	if f.plan.next.tree == nil {
 		return f, nil
 	}

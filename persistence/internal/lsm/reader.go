@@ -19,7 +19,7 @@ type reader struct {
 	since uint64
 }
 
-// NewReader implements [layout.Layout].
+// NewReader returns a reader of this version.
 func (f *File) NewReader() layout.Reader {
 	return &reader{Disk: f.Disk, Cache: f.Cache, store: f.store, version: f.version}
 }

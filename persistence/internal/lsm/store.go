@@ -36,8 +36,6 @@ type store struct {
 	nextID uint64
 	// sum is the sum of the hashes of all descriptors.
 	sum uint64
-	// format is the format in the shard's header.
-	format uint32
 
 	// committing is held from the start of a transaction until "latest" matches it.
 	committing longlock.Mutex
@@ -57,7 +55,9 @@ type garbage struct {
 	since uint64
 }
 
-// File is a [layout.Layout].
+// File is the content of a shard file as of one write. Readers share it, so each write returns a new one.
+//
+// One goroutine makes all writes. A reader that is not pinned must end before the write after the next one.
 type File struct {
 	*store
 	version *version
@@ -71,7 +71,7 @@ type generationHeader struct {
 	acceptedLast int64
 }
 
-// New returns the layout for a file without content. The first write converts the file.
+// New returns the layout for a file without content.
 func New(db layout.DB, options Options) *File {
 	return Open(db, &Catalog{version: &version{blobs: &btree.Map[uint64, blob]{}}}, layout.NewMeta(), options)
 }
@@ -79,7 +79,6 @@ func New(db layout.DB, options Options) *File {
 // Open returns the layout of a file whose catalog and headers have been read.
 func Open(db layout.DB, c *Catalog, meta *layout.Meta, options Options) *File {
 	s := &store{Options: options, db: db, nextID: c.version.nextID, sum: c.sum, latest: c.version, pins: map[*version]int{}}
-	s.format = meta.Header.GetFormat()
 	s.unpinned.L = &s.mu
 	for _, e := range c.garbage {
 		s.garbage = append(s.garbage, garbage{extent: e})
@@ -186,8 +185,8 @@ func (s *store) free(tx *extent.Tx, g garbage) error {
 	return nil
 }
 
-// Sweep implements [layout.Layout].
-func (f *File) Sweep(int64) (layout.Layout, error) {
+// Sweep frees the space of some data that no reader needs.
+func (f *File) Sweep() (*File, error) {
 	if all, pinned := f.garbageBytes(); all == pinned {
 		return f, nil
 	}
@@ -207,7 +206,8 @@ func (s *store) garbageBytes() (all, pinned int64) {
 	return all, pinned
 }
 
-// Snapshot implements [layout.Layout]. The bbolt transaction keeps all freed pages from being reused, so it can be
+// Snapshot holds the file's pages as they are now, for a check or a copy of the whole file.
+// The bbolt transaction keeps all freed pages from being reused, so it can be
 // ended early. The pinned version then protects the extents.
 func (f *File) Snapshot() (*layout.Snapshot, error) {
 	f.committing.Lock()
@@ -225,7 +225,7 @@ func (f *File) Snapshot() (*layout.Snapshot, error) {
 	}}, nil
 }
 
-// Keys implements [layout.Layout].
+// Keys counts the stored idempotency keys, by generation.
 func (f *File) Keys() map[uint64]layout.KeyCount {
 	keys := make(map[uint64]layout.KeyCount, len(f.headers))
 	for n, header := range f.headers {
@@ -245,7 +245,7 @@ func (f *File) Runs(b codec.Bucket, generation uint64) int {
 // tableOverhead is the approximate memory that describes one table.
 const tableOverhead = 384
 
-// Status implements [layout.Layout].
+// Status describes the file's resources and its deferred work.
 func (f *File) Status() layout.Status {
 	garbage, pinned := f.garbageBytes()
 	return layout.Status{
@@ -259,7 +259,7 @@ func (f *File) Status() layout.Status {
 	}
 }
 
-// Close implements [layout.Layout].
+// Close waits until no reader is pinned.
 func (s *store) Close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -3,7 +3,6 @@ package machine
 import (
 	"math"
 
-	"writ/internal/base/format/former"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/logentry"
 	"writ/persistence/internal/shardfile"
@@ -48,12 +47,12 @@ func (sm *Machine) commit(c *logentry.Commit) {
 		v.State = nil
 		sm.setPurge(codec.PurgeIdleSince+p.key, nil)
 		sm.drop(codec.PurgeTables)
-		if sm.Header.Format >= former.DroppedTimers {
+		if sm.Rules().dropsTimers() {
 			sm.drop(codec.PurgeTimers)
 		}
 	}
 	v.Deleted = c.Tombstone || (v.Deleted && !statePut)
-	if (statePut || c.Tombstone) && sm.Header.Format >= former.Catalog {
+	if (statePut || c.Tombstone) && sm.Rules().numbersChanges() {
 		v.Changed = codec.ChangeNumber(sm.Header) + 1 + c.FurtherVersions
 		sm.hooks.EntityChanged(v.Changed, p.key)
 	} else if v.State != nil {

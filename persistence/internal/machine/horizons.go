@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"writ/internal/base/format/former"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/logentry"
 	recordv1 "writ/proto/writ/record/v1"
@@ -34,7 +33,7 @@ func isTimerKey(key *logentry.Key) bool {
 // raiseHorizon records the acceptance time of a new idempotency key, so that the key horizon of the entity's
 // kind advances to that time when the key expires. It must be called before the key is stored.
 func (sm *Machine) raiseHorizon(key *logentry.Key, undated bool) {
-	if sm.Header.Format < former.KeyHorizons {
+	if !sm.Rules().tracksHorizons() {
 		return
 	}
 	if len(sm.Header.KeyHorizons) == 0 {

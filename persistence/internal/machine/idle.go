@@ -3,7 +3,6 @@ package machine
 import (
 	"bytes"
 
-	"writ/internal/base/format/former"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/logentry"
 	recordv1 "writ/proto/writ/record/v1"
@@ -17,7 +16,7 @@ import (
 // useTime returns the UsedAt value for a lane or an applied mark that is being used now. That is the log
 // time, or 0 if the shard's format has no such field yet.
 func (sm *Machine) useTime() int64 {
-	if sm.Header.Format < former.IdleLanes {
+	if !sm.Rules().RemovesIdleLanes() {
 		return 0
 	}
 	return max(1, sm.Header.LogTime)
@@ -73,7 +72,7 @@ func stateKey(n codec.Name) string { return string(codec.AppendPart(codec.Append
 
 // countFor adds to the totals of a destination, which is a kind or a sink.
 func (sm *Machine) countFor(destination string, more codec.DestinationTotals) {
-	if sm.Header.Format < former.SinkLanes || more == (codec.DestinationTotals{}) {
+	if !sm.Rules().keepsMarks() || more == (codec.DestinationTotals{}) {
 		return
 	}
 	key := codec.PurgeDestination + destination
@@ -87,7 +86,7 @@ func (sm *Machine) countFor(destination string, more codec.DestinationTotals) {
 // A ledger that has no applied marks left becomes due for removal.
 func (sm *Machine) countRemovedMarks(last logentry.IdleLane, events uint64) {
 	n := last.Destination
-	if last.ToEntity || sm.Header.Format < former.SinkLanes || !sm.view.EntityHead(sm.view.Probe(codec.StateBucket, stateKey(n))).IsLedger() {
+	if last.ToEntity || !sm.Rules().keepsMarks() || !sm.view.EntityHead(sm.view.Probe(codec.StateBucket, stateKey(n))).IsLedger() {
 		sm.countFor(string(n.Kind), codec.DestinationTotals{Marked: events})
 		return
 	}

@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"writ/internal/base/format/former"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/logentry"
 	recordv1 "writ/proto/writ/record/v1"
@@ -72,7 +71,7 @@ func (sm *Machine) changeLane(u *logentry.LaneUpdate, key string, lane *codec.La
 
 func (sm *Machine) park(lane *codec.Lane, code recordv1.Park_Code, reason []byte) {
 	lane.Status, lane.Reason = recordv1.Lane_PARKED, reason
-	if sm.Header.Format >= former.ReasonCodes {
+	if sm.Rules().storesParkCodes() {
 		lane.ParkCode = code
 	}
 }

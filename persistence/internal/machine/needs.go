@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"slices"
 
-	"writ/internal/base/format/former"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/logentry"
 	"writ/persistence/internal/shardfile"
@@ -178,7 +177,7 @@ func (n *Needs) addIdleLane(idle logentry.IdleLane, f uint32) {
 	n.add(Need{bucket: codec.LanesBucket}, n.lane(idle.Source, idle.Destination))
 	n.purgePair(codec.AppendName(n.name(codec.PurgeLane, idle.Source), idle.Destination))
 	n.purgePair(codec.AppendPart(n.name(codec.PurgeRetired, idle.Source), ""))
-	if f < former.QuietLanes {
+	if !Rules(f).sparesRecords() {
 		n.add(Need{bucket: codec.StateBucket}, codec.AppendPart(n.name("", idle.Source), ""))
 	}
 }

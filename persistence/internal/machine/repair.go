@@ -2,7 +2,6 @@ package machine
 
 import (
 	"writ/actors/entity"
-	"writ/internal/base/format/former"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
@@ -24,7 +23,7 @@ func (sm *Machine) Edit(v *shardfile.View) Editor {
 func (e Editor) RaiseLane(source, destination entity.Ref, applied uint64) error {
 	sm, key := e.sm, codec.LaneKey(source, destination)
 	old, lane := sm.lane(key)
-	if !old.Exists() && sm.Header.Format >= former.IdleLanes {
+	if !old.Exists() && sm.Rules().RemovesIdleLanes() {
 		lane.Base = min(sm.view.LaneFloor(codec.StateKey(source)), applied-1)
 		lane.Numbered, lane.Acked = lane.Base, lane.Base
 	}

@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"writ/internal/base/format/former"
 	"writ/internal/base/timerrole"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/logentry"
@@ -15,7 +14,7 @@ func (sm *Machine) mutateTimer(key string, m *logentry.Mutation) {
 	if !m.Delete {
 		value = codec.Clone(m.Value)
 	}
-	if sm.Header.Format >= former.FinishedApart && codec.RoleOf(key).Finished() {
+	if sm.Rules().storesFinishedApart() && codec.RoleOf(key).Finished() {
 		sm.deleteTimer(codec.FinishedBucket, key)
 		if codec.IsFinished(value) {
 			sm.deleteTimer(codec.TimersBucket, key)

@@ -100,7 +100,7 @@ func Guard(path string, access func() error) (err error) {
 var errMapFault = errors.New("a page of its memory map is not available")
 
 // unverifiedReaders matches the functions that use bytes which no checksum has covered.
-var unverifiedReaders = regexp.MustCompile(`/bbolt[./]|/persistence/internal/(boltcheck|codec|legacy)[./]`)
+var unverifiedReaders = regexp.MustCompile(`/bbolt[./]|/persistence/internal/(boltcheck|codec|oldlayout)[./]`)
 
 // unplanned judges the panic in progress, such as an index out of range, by the function that has raised it.
 func unplanned(path string, cause error) error {

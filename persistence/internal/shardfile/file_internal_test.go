@@ -17,6 +17,10 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
+func testOptions() Options {
+	return Options{CacheBytes: func() int64 { return 0 }, Disk: func(f *os.File) layout.Disk { return system.NewDisk(f) }}
+}
+
 // Whenever a file outgrows its map, a long read holds all commands up.
 func TestLargeFileHasRoomInItsMap(t *testing.T) {
 	t.Parallel()
@@ -25,10 +29,10 @@ func TestLargeFileHasRoomInItsMap(t *testing.T) {
 	}
 	const size = 17 << 30 // a hole: it takes no disk
 	path := filepath.Join(t.TempDir(), "shard.db")
-	if err := errors.Join(Create(path, &recordv1.ShardMeta{}, Options{}), os.Truncate(path, size)); err != nil {
+	if err := errors.Join(Create(path, &recordv1.ShardMeta{}, testOptions()), os.Truncate(path, size)); err != nil {
 		t.Fatal(err)
 	}
-	f, err := openBolt(path, Options{Disk: func(f *os.File) layout.Disk { return system.NewDisk(f) }}, func(*os.File) error { return nil })
+	f, err := openBolt(path, testOptions(), noCheck)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,7 +81,7 @@ func TestEmptyFileIsBolts(t *testing.T) {
 func TestTrimRemovesOnlyWhatAMapHasAdded(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "shard.db")
-	err := Create(path, &recordv1.ShardMeta{Shard: 7}, Options{})
+	err := Create(path, &recordv1.ShardMeta{Shard: 7}, testOptions())
 	before, readErr := os.ReadFile(path)
 	if err := errors.Join(err, readErr, os.Truncate(path, smallMapSize), trim(path)); err != nil {
 		t.Fatal(err)

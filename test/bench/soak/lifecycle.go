@@ -7,17 +7,14 @@ import (
 	"log"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
-	"writ/internal/base/format"
 	"writ/internal/base/util/pause"
 	"writ/internal/tools/process"
-	nodev1 "writ/proto/writ/node/v1"
 )
 
 // lifecycle takes three nodes with old data through everything that operators do to a cluster, under load.
@@ -56,7 +53,7 @@ func runLifecycle(ctx context.Context, o options, upgrade bool) (_ []result, err
 	o.writ = l.binary
 	if upgrade {
 		o.writ += "-release"
-		steps = []lifeStep{{"rolling upgrade", l.restartAll}, {"conversion", l.convert}}
+		steps = []lifeStep{{"rolling upgrade", l.restartAll}, {"new format", l.raiseFormat}}
 	}
 	steps = append(steps, []lifeStep{
 		{"rolling restart", l.restartAll},
@@ -204,45 +201,16 @@ func (l *life) restartAll(ctx context.Context) error {
 	return nil
 }
 
-// convert raises the format, and waits until the nodes have converted their files. It records the space that takes.
-func (l *life) convert(ctx context.Context) error {
+// raiseFormat raises the active format.
+func (l *life) raiseFormat(ctx context.Context) error {
 	first := l.nodes[0]
-	before := first.diskBytes()
-	most := before
-	if err := l.watch(ctx, func(ctx context.Context) error {
+	return l.watch(ctx, func(ctx context.Context) error {
 		// A node can be ready before it has registered the formats that it reads.
 		return first.await(ctx, time.Second, func() bool {
 			_, err := first.command(ctx, "cluster", "upgrade", "--addr", addresses(l.nodes, grpcPort))
 			return err == nil
 		})
-	}); err != nil {
-		return err
-	}
-	err := l.watch(ctx, func(ctx context.Context) error {
-		for !l.converted(ctx) && pause.For(ctx, 250*time.Millisecond) {
-			most = max(most, first.diskBytes())
-		}
-		return ctx.Err()
 	})
-	l.results = append(l.results,
-		result{name: "data directory before the conversion, MB", value: before / 1e6},
-		result{name: "its peak during the conversion, MB", value: most / 1e6},
-		result{name: "data directory afterwards, MB", value: first.diskBytes() / 1e6})
-	return err
-}
-
-// converted reports whether every replica has the newest format, and a file of that format's layout.
-func (l *life) converted(ctx context.Context) bool {
-	for _, n := range l.nodes {
-		status, err := n.status(ctx)
-		if err != nil || slices.ContainsFunc(status.GetShards(), func(s *nodev1.ShardStatus) bool { return s.GetFormat() < format.Max }) {
-			return false
-		}
-		if m, err := n.metrics(ctx); err != nil || m["writ_store_outdated"] > 0 {
-			return false
-		}
-	}
-	return true
 }
 
 // killInMidRelay kills a node while it has events that are committed, but not acknowledged.

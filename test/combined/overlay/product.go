@@ -16,9 +16,6 @@ func (o *overlay) changeProduct() {
 	}{
 		{"persistence", "defaultFlushRecords", "int", 2},
 		{"persistence", "defaultExtentBytes", "int", 2048},
-		{"persistence/internal/legacy/block", "ChunkSize", "uint64", 16},
-		{"persistence/internal/legacy/block", "maxInline", "int", 32},
-		{"persistence/internal/legacy/packed", "minSweepChunks", "int64", 1},
 		{"persistence/replica", "deferBytes", "int", 128},
 		{"persistence/replica", "deferEntries", "int", 2},
 		{"persistence/replica", "quickOpenBytes", "int64", 1},
@@ -38,8 +35,6 @@ func (o *overlay) changeProduct() {
 	} {
 		o.shrink(l.dir, l.name, l.typ, l.lowest)
 	}
-	o.replace("persistence/internal/legacy/block/chunks.go", `, ChunkSize\)`, ", int(ChunkSize))")
-	o.replace("persistence/internal/legacy/packed/sweep.go", `block\.ChunkSize`, "int64($0)")
 	o.replace("actors/internal/relay/backlog.go", `min\(b\.roomToResume\(d\), maxPage\)`, "min(b.roomToResume(d), int64(maxPage))")
 	o.replace("actors/internal/relay/records.go", `< maxLaneEvents`, "< uint64(maxLaneEvents)")
 	o.replace("actors/internal/relay/sender.go", `, maxBatchBytes$`, ", int(maxBatchBytes)")

@@ -3,7 +3,7 @@ writ.defaults adds the values that "helm upgrade --reuse-values" leaves out, bec
 installed chart. A new value belongs here unless its default is empty. Templates that read one include this first.
 */}}
 {{- define "writ.defaults" }}
-{{- /* These are the values of 0.4.0. In later ones, a field of the security context is missing if it was set to null. */}}
+{{- /* These are the values of the oldest charts. In later ones, a field of the security context is missing if it was set to null. */}}
 {{- $lacking := not (and (hasKey .Values.scheduling "priorityClassName") (hasKey .Values.monitoring "alerts") .Values.rollout) }}
 {{- if and $lacking (not (and .Values.podSecurityContext (.Values.rollout).wait (.Values.rollout).resources)) }}
 {{- $context := dict "runAsNonRoot" true "runAsUser" 65532 "runAsGroup" 65532 "fsGroup" 65532 "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}

@@ -46,7 +46,6 @@ spec:
       restartPolicy: Never
       automountServiceAccountToken: false
       {{- include "writ.podBase" . | nindent 6 }}
-          # An image before 0.10.0 ignores the variable, prints its version, and passes.
           args: [version]
           env:
             - name: WRIT_HELM_GUARD

@@ -29,7 +29,7 @@ spec:
     - {name: http-api, port: 7404, targetPort: http-api}
     - {name: hooks, port: 7405, targetPort: hooks}
     {{- if .Values.service.legacyHTTPPort }}
-    - {name: http, port: 7401, targetPort: http-api} # for clients of 0.3.0; remove it when they use 7404
+    - {name: http, port: 7401, targetPort: http-api} # the former port; remove it when all clients use 7404
     {{- end }}
 ---
 # A shard has three replicas, however many nodes there are.

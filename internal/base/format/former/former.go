@@ -51,11 +51,4 @@ const (
 	FinishedApart uint32 = 10
 	// QuietLanes removes a lane without reading its emitter's record.
 	QuietLanes uint32 = 10
-
-	// These formats change the layout of shard files.
-	Blocks          uint32 = 4
-	Chunks          uint32 = 5
-	Runs            uint32 = 9
-	CompressedBlobs uint32 = 10
-	RunSummaries    uint32 = 10
 )

@@ -31,7 +31,7 @@ export const failures = {
   async body({kind}) {
     const {failures: list, missing_nodes: missing} = await get("failures", {kind});
     return [
-      missing.length > 0 && note(`These nodes do not answer, or run a version before 0.10.0: ${missing.join(", ")}.`),
+      missing.length > 0 && note(`These nodes do not answer: ${missing.join(", ")}.`),
       list.length > 0 ? failureCards(list) : empty("No failure of your code is known. For the failed calls of a connector, see Effects."),
     ];
   },

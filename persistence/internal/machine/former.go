@@ -11,12 +11,77 @@ import (
 	"writ/sharding"
 )
 
-// This file applies what only older formats write. Their log entries must keep exactly the effect that they had.
+// This file is frozen. It holds all that the state machine does differently for the formats below format.Oldest. No node writes
+// them any more, but a log or a backup may still hold their entries, which must keep exactly the effect that they had.
+// TestFrozenLogs replays such entries. A change that needs a new format does not belong here.
+
+// Rules says what the log entries of a format can do. From format.Oldest on, all its methods return true.
+type Rules uint32
+
+// Rules returns the rules of the shard's format, which is that of its newest entry.
+func (sm *Machine) Rules() Rules { return Rules(sm.Header.Format) }
+
+// hasTables reports whether entities can have tables.
+func (r Rules) hasTables() bool { return uint32(r) >= former.Tables }
+
+// hasIndexes reports whether entities can have index values.
+func (r Rules) hasIndexes() bool { return uint32(r) >= former.Catalog }
+
+// numbersChanges reports whether an entity's record holds the number of its last change.
+func (r Rules) numbersChanges() bool { return uint32(r) >= former.Catalog }
+
+// hasPurges reports whether entities can be purged.
+func (r Rules) hasPurges() bool { return uint32(r) >= former.Purge }
+
+// hasReplies reports whether a commit can complete a deferred reply.
+func (r Rules) hasReplies() bool { return uint32(r) >= former.Replies }
+
+// hasSplits reports whether a shard can be sealed.
+func (r Rules) hasSplits() bool { return uint32(r) >= former.Splits }
+
+// tracksHorizons reports whether each kind has a key horizon.
+func (r Rules) tracksHorizons() bool { return uint32(r) >= former.KeyHorizons }
+
+// recordsLastUse reports whether an entity that expires records its last use.
+func (r Rules) recordsLastUse() bool { return uint32(r) >= former.LastUse }
+
+// RemovesIdleLanes reports whether idle lanes are removed, so that a lane can begin above position 1.
+func (r Rules) RemovesIdleLanes() bool { return uint32(r) >= former.IdleLanes }
+
+// dropsTablesInSteps reports whether a deleted entity's large tables are removed in steps.
+func (r Rules) dropsTablesInSteps() bool { return uint32(r) >= former.DroppedTables }
+
+// dropsTimers reports whether the state machine removes a deleted entity's timers.
+func (r Rules) dropsTimers() bool { return uint32(r) >= former.DroppedTimers }
+
+// keepsMarks reports whether applied marks outlive their entity, and are counted by destination.
+func (r Rules) keepsMarks() bool { return uint32(r) >= former.SinkLanes }
+
+// sparesLargeRecords reports whether the removal of a lane leaves its emitter's record alone if that is large.
+func (r Rules) sparesLargeRecords() bool { return uint32(r) >= former.RetiredApart }
+
+// storesParkCodes reports whether a parked lane has a code.
+func (r Rules) storesParkCodes() bool { return uint32(r) >= former.ReasonCodes }
+
+// hasPatches reports whether a commit can patch a timer.
+func (r Rules) hasPatches() bool { return uint32(r) >= former.TimerPatches }
+
+// hasDirectCalls reports whether a commit can hold the result of a direct call.
+func (r Rules) hasDirectCalls() bool { return uint32(r) >= former.DirectCalls }
+
+// keepsDue reports whether a commit can keep its entity's due time.
+func (r Rules) keepsDue() bool { return uint32(r) >= former.QuietClaims }
+
+// storesFinishedApart reports whether finished work has its own bucket.
+func (r Rules) storesFinishedApart() bool { return uint32(r) >= former.FinishedApart }
+
+// sparesRecords reports whether the removal of a lane never reads its emitter's record.
+func (r Rules) sparesRecords() bool { return uint32(r) >= former.QuietLanes }
 
 // checkFormat refuses a record that uses a feature which the shard's format lacks. The parameter "check" is
 // that of [refuse].
-func (sm *Machine) checkFormat(check string, feature uint32, what string) error {
-	if sm.Header.Format < feature {
+func (sm *Machine) checkFormat(check string, allowed bool, what string) error {
+	if !allowed {
 		return refuse(check, "format %d has no %s", sm.Header.Format, what)
 	}
 	return nil
@@ -25,10 +90,10 @@ func (sm *Machine) checkFormat(check string, feature uint32, what string) error 
 // knownStep returns the step of a purge record, or STEP_UNSPECIFIED if the shard's format has no such step.
 func (sm *Machine) knownStep(step recordv1.Purge_Step) recordv1.Purge_Step {
 	removesIdle := step == recordv1.Purge_REMOVE_IDLE_LANES || step == recordv1.Purge_REMOVE_IDLE_MARKS
-	if removesIdle && sm.Header.Format < former.IdleLanes || step == recordv1.Purge_REMOVE_ENTRIES && sm.Header.Format < former.DroppedTables {
+	if removesIdle && !sm.Rules().RemovesIdleLanes() || step == recordv1.Purge_REMOVE_ENTRIES && !sm.Rules().dropsTablesInSteps() {
 		return recordv1.Purge_STEP_UNSPECIFIED
 	}
-	if step == recordv1.Purge_REMOVE_FINISHED && sm.Header.Format < former.FinishedApart {
+	if step == recordv1.Purge_REMOVE_FINISHED && !sm.Rules().storesFinishedApart() {
 		return recordv1.Purge_STEP_UNSPECIFIED
 	}
 	return step
@@ -39,8 +104,7 @@ const maxRewritten = 2 << 10
 
 // retireInRecord counts the events of removed lanes in their emitter's record, and reports whether the format does that.
 func (sm *Machine) retireInRecord(source codec.Name, events uint64) bool {
-	f := sm.Header.Format
-	if f >= former.QuietLanes || f >= former.RetiredApart && sm.view.Probe(codec.StateBucket, stateKey(source)).Size() > maxRewritten {
+	if r := sm.Rules(); r.sparesRecords() || r.sparesLargeRecords() && sm.view.Probe(codec.StateBucket, stateKey(source)).Size() > maxRewritten {
 		return false
 	}
 	codec.Must(sm.planEntity(source)) // cannot fail, because the shard has stored a lane of this entity
@@ -127,12 +191,12 @@ func (sm *Machine) removeLane(key string) error {
 // awaitsClosings reports whether the entity in sm.plan must stay until the lanes to it are closed. From format 6
 // on, its applied marks outlive it.
 func (sm *Machine) awaitsClosings() bool {
-	return sm.Header.Format < former.SinkLanes && sm.view.Cursor(codec.AppliedBucket, string(sm.plan.name)).First()
+	return !sm.Rules().keepsMarks() && sm.view.Cursor(codec.AppliedBucket, string(sm.plan.name)).First()
 }
 
 // dropLimit returns how many table entries are removed at once when an entity is deleted in format f.
 func dropLimit(f uint32) int {
-	if f < former.DroppedTables {
+	if !Rules(f).dropsTablesInSteps() {
 		return math.MaxInt // older formats remove every entry, and the leader refuses the deletion if there are too many
 	}
 	return dropStep
