@@ -116,8 +116,3 @@ func TimerProblem(timer *recordv1.Timer, now int64) string { return timerqueue.P
 // than an event or a timer's command. This decides what happens to a message that has crashed the process too
 // often: a client's call is refused, whereas an event's lane or a timer is parked.
 func ClientsCall(what string) bool { return activation.ClientsCall(what) }
-
-// Lease is the former name of [Leadership].
-//
-// Deprecated: Use Leadership.
-type Lease = Leadership

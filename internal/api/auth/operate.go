@@ -68,7 +68,6 @@ func (id Identity) Redact(response proto.Message) proto.Message {
 	switch r := response.(type) {
 	case *nodev1.StatusResponse:
 		redactMeta(r.GetMeta())
-		redactPreconditions(r.GetWarnings())
 		redactProblems(r.GetProblems())
 	case *nodev1.AuditShardResponse:
 		hideAll(r.GetFindings())

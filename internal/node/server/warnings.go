@@ -10,25 +10,12 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// addProblems adds the problems that all nodes report to a status. It also fills in the fields broken_links
-// and warnings, which older clients read.
+// addProblems adds the problems that all nodes report to a status.
 func (s *Server) addProblems(ctx context.Context, p *localnode.Parts, res *nodev1.StatusResponse) {
 	service := &guaranteeService{node: s}
 	views, silent := service.others(ctx, p)
 	views = slices.Insert(views, 0, s.Guarantee())
 	res.Problems = guarantee.MergeProblems(views, silent, time.Now())
-	all := guarantee.Merge(views, nil, service.down, time.Now())
-	for _, pre := range all.GetPreconditions() {
-		slices.Sort(pre.GetReasons())
-		switch pre.GetName() {
-		case guarantee.NodesConnected:
-			res.BrokenLinks = pre.GetReasons()
-		case guarantee.ClocksAgree, guarantee.DiskSpace, guarantee.ZonesRedundant, guarantee.KindsCompatible:
-			if !pre.GetMet() {
-				res.Warnings = append(res.Warnings, pre)
-			}
-		}
-	}
 }
 
 // staleSeedsWithout returns the nodes whose seeds would lead to no member after a node's removal.

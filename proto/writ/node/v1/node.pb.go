@@ -3666,7 +3666,7 @@ func (x *ListRun) GetKept() uint32 {
 
 type StatusRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Also ask the other nodes for StatusResponse.broken_links and warnings.
+	// Also ask the other nodes for StatusResponse.problems.
 	Links bool `protobuf:"varint,10,opt,name=links,proto3" json:"links,omitempty"`
 	// Also return StatusResponse.schemas.
 	Schemas bool `protobuf:"varint,11,opt,name=schemas,proto3" json:"schemas,omitempty"`
@@ -4947,10 +4947,6 @@ type StatusResponse struct {
 	// The problems and unfinished rotations that the latest comparison of keys found. See
 	// SecurityService.Keys.
 	Security []string `protobuf:"bytes,40,rep,name=security,proto3" json:"security,omitempty"`
-	// The links between nodes that are broken, as "node: reason", if they were asked for.
-	BrokenLinks []string `protobuf:"bytes,50,rep,name=broken_links,json=brokenLinks,proto3" json:"broken_links,omitempty"`
-	// The unmet conditions about clocks, disks and zones, if links were asked for.
-	Warnings []*v1.Precondition `protobuf:"bytes,51,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// Set if it was asked for.
 	StopCheck *StopCheck `protobuf:"bytes,52,opt,name=stop_check,json=stopCheck,proto3" json:"stop_check,omitempty"`
 	// The problems of the whole cluster, if links were asked for.
@@ -5114,20 +5110,6 @@ func (x *StatusResponse) GetProcessorNanos() int64 {
 func (x *StatusResponse) GetSecurity() []string {
 	if x != nil {
 		return x.Security
-	}
-	return nil
-}
-
-func (x *StatusResponse) GetBrokenLinks() []string {
-	if x != nil {
-		return x.BrokenLinks
-	}
-	return nil
-}
-
-func (x *StatusResponse) GetWarnings() []*v1.Precondition {
-	if x != nil {
-		return x.Warnings
 	}
 	return nil
 }
@@ -10229,7 +10211,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\achanges\x18\x02 \x03(\tR\achanges\"K\n" +
 	"\x13AcceptKindsResponse\x12\x18\n" +
 	"\achanges\x18\x01 \x03(\tR\achanges\x12\x1a\n" +
-	"\baccepted\x18\x02 \x01(\bR\baccepted\"\xb0\b\n" +
+	"\baccepted\x18\x02 \x01(\bR\baccepted\"\xfe\a\n" +
 	"\x0eStatusResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1d\n" +
 	"\n" +
@@ -10253,9 +10235,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\rmeta_learners\x18\f \x03(\tR\fmetaLearners\x12\x18\n" +
 	"\aprocess\x18\x14 \x01(\tR\aprocess\x12'\n" +
 	"\x0fprocessor_nanos\x18\x15 \x01(\x03R\x0eprocessorNanos\x12\x1a\n" +
-	"\bsecurity\x18( \x03(\tR\bsecurity\x12!\n" +
-	"\fbroken_links\x182 \x03(\tR\vbrokenLinks\x121\n" +
-	"\bwarnings\x183 \x03(\v2\x15.writ.v1.PreconditionR\bwarnings\x126\n" +
+	"\bsecurity\x18( \x03(\tR\bsecurity\x126\n" +
 	"\n" +
 	"stop_check\x184 \x01(\v2\x17.writ.node.v1.StopCheckR\tstopCheck\x12,\n" +
 	"\bproblems\x185 \x03(\v2\x10.writ.v1.ProblemR\bproblems\x12\x1f\n" +
@@ -10266,7 +10246,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\aschemas\x18F \x03(\v2).writ.node.v1.StatusResponse.SchemasEntryR\aschemas\x1aT\n" +
 	"\fSchemasEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
-	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.KindSchemaR\x05value:\x028\x01\"\xb1\a\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.KindSchemaR\x05value:\x028\x01J\x04\b2\x103J\x04\b3\x104R\fbroken_linksR\bwarnings\"\xb1\a\n" +
 	"\vShardStatus\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +
@@ -10910,51 +10890,50 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	(*AuditLog)(nil),                  // 172: writ.node.v1.AuditLog
 	(*AutoSplit)(nil),                 // 173: writ.node.v1.AutoSplit
 	(*v13.Request)(nil),               // 174: writ.app.v1.Request
-	(*v1.Precondition)(nil),           // 175: writ.v1.Precondition
-	(*v1.Problem)(nil),                // 176: writ.v1.Problem
-	(*SplitStatus)(nil),               // 177: writ.node.v1.SplitStatus
-	(*SplitProgress)(nil),             // 178: writ.node.v1.SplitProgress
-	(*v11.Ref)(nil),                   // 179: writ.record.v1.Ref
-	(*v11.Lane)(nil),                  // 180: writ.record.v1.Lane
-	(v11.Lane_Status)(0),              // 181: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                 // 182: writ.record.v1.Timer
-	(*v11.Counters)(nil),              // 183: writ.record.v1.Counters
-	(*v1.Guarantee)(nil),              // 184: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),          // 185: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),             // 186: writ.record.v1.KeyRecord
-	(*v12.Ledger)(nil),                // 187: writ.sink.v1.Ledger
-	(*Definition)(nil),                // 188: writ.node.v1.Definition
-	(*App)(nil),                       // 189: writ.node.v1.App
-	(*v13.Saga)(nil),                  // 190: writ.app.v1.Saga
-	(*SearchRequest)(nil),             // 191: writ.node.v1.SearchRequest
-	(*SplitRequest)(nil),              // 192: writ.node.v1.SplitRequest
-	(*StageRequest)(nil),              // 193: writ.node.v1.StageRequest
-	(*ResumeRequest)(nil),             // 194: writ.node.v1.ResumeRequest
-	(*ChangeSagaRequest)(nil),         // 195: writ.node.v1.ChangeSagaRequest
-	(*RepairEntityRequest)(nil),       // 196: writ.node.v1.RepairEntityRequest
-	(*DeployRequest)(nil),             // 197: writ.node.v1.DeployRequest
-	(*CheckAppRequest)(nil),           // 198: writ.node.v1.CheckAppRequest
-	(*ListAppsRequest)(nil),           // 199: writ.node.v1.ListAppsRequest
-	(*ListDefinitionsRequest)(nil),    // 200: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 201: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 202: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 203: writ.node.v1.CountCallsRequest
-	(*EraseCallReasonsRequest)(nil),   // 204: writ.node.v1.EraseCallReasonsRequest
-	(*SearchResponse)(nil),            // 205: writ.node.v1.SearchResponse
-	(*ListSagasResponse)(nil),         // 206: writ.node.v1.ListSagasResponse
-	(*SplitResponse)(nil),             // 207: writ.node.v1.SplitResponse
-	(*StageResponse)(nil),             // 208: writ.node.v1.StageResponse
-	(*ResumeResponse)(nil),            // 209: writ.node.v1.ResumeResponse
-	(*ChangeSagaResponse)(nil),        // 210: writ.node.v1.ChangeSagaResponse
-	(*RepairEntityResponse)(nil),      // 211: writ.node.v1.RepairEntityResponse
-	(*DeployResponse)(nil),            // 212: writ.node.v1.DeployResponse
-	(*CheckAppResponse)(nil),          // 213: writ.node.v1.CheckAppResponse
-	(*ListAppsResponse)(nil),          // 214: writ.node.v1.ListAppsResponse
-	(*ListDefinitionsResponse)(nil),   // 215: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 216: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 217: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 218: writ.node.v1.CountCallsResponse
-	(*EraseCallReasonsResponse)(nil),  // 219: writ.node.v1.EraseCallReasonsResponse
+	(*v1.Problem)(nil),                // 175: writ.v1.Problem
+	(*SplitStatus)(nil),               // 176: writ.node.v1.SplitStatus
+	(*SplitProgress)(nil),             // 177: writ.node.v1.SplitProgress
+	(*v11.Ref)(nil),                   // 178: writ.record.v1.Ref
+	(*v11.Lane)(nil),                  // 179: writ.record.v1.Lane
+	(v11.Lane_Status)(0),              // 180: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                 // 181: writ.record.v1.Timer
+	(*v11.Counters)(nil),              // 182: writ.record.v1.Counters
+	(*v1.Guarantee)(nil),              // 183: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),          // 184: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),             // 185: writ.record.v1.KeyRecord
+	(*v12.Ledger)(nil),                // 186: writ.sink.v1.Ledger
+	(*Definition)(nil),                // 187: writ.node.v1.Definition
+	(*App)(nil),                       // 188: writ.node.v1.App
+	(*v13.Saga)(nil),                  // 189: writ.app.v1.Saga
+	(*SearchRequest)(nil),             // 190: writ.node.v1.SearchRequest
+	(*SplitRequest)(nil),              // 191: writ.node.v1.SplitRequest
+	(*StageRequest)(nil),              // 192: writ.node.v1.StageRequest
+	(*ResumeRequest)(nil),             // 193: writ.node.v1.ResumeRequest
+	(*ChangeSagaRequest)(nil),         // 194: writ.node.v1.ChangeSagaRequest
+	(*RepairEntityRequest)(nil),       // 195: writ.node.v1.RepairEntityRequest
+	(*DeployRequest)(nil),             // 196: writ.node.v1.DeployRequest
+	(*CheckAppRequest)(nil),           // 197: writ.node.v1.CheckAppRequest
+	(*ListAppsRequest)(nil),           // 198: writ.node.v1.ListAppsRequest
+	(*ListDefinitionsRequest)(nil),    // 199: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 200: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 201: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 202: writ.node.v1.CountCallsRequest
+	(*EraseCallReasonsRequest)(nil),   // 203: writ.node.v1.EraseCallReasonsRequest
+	(*SearchResponse)(nil),            // 204: writ.node.v1.SearchResponse
+	(*ListSagasResponse)(nil),         // 205: writ.node.v1.ListSagasResponse
+	(*SplitResponse)(nil),             // 206: writ.node.v1.SplitResponse
+	(*StageResponse)(nil),             // 207: writ.node.v1.StageResponse
+	(*ResumeResponse)(nil),            // 208: writ.node.v1.ResumeResponse
+	(*ChangeSagaResponse)(nil),        // 209: writ.node.v1.ChangeSagaResponse
+	(*RepairEntityResponse)(nil),      // 210: writ.node.v1.RepairEntityResponse
+	(*DeployResponse)(nil),            // 211: writ.node.v1.DeployResponse
+	(*CheckAppResponse)(nil),          // 212: writ.node.v1.CheckAppResponse
+	(*ListAppsResponse)(nil),          // 213: writ.node.v1.ListAppsResponse
+	(*ListDefinitionsResponse)(nil),   // 214: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 215: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 216: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 217: writ.node.v1.CountCallsResponse
+	(*EraseCallReasonsResponse)(nil),  // 218: writ.node.v1.EraseCallReasonsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
 	7,   // 0: writ.node.v1.ForwardRequest.job:type_name -> writ.node.v1.JobCall
@@ -11036,199 +11015,198 @@ var file_writ_node_v1_node_proto_depIdxs = []int32{
 	35,  // 76: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
 	66,  // 77: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
 	67,  // 78: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
-	175, // 79: writ.node.v1.StatusResponse.warnings:type_name -> writ.v1.Precondition
-	49,  // 80: writ.node.v1.StatusResponse.stop_check:type_name -> writ.node.v1.StopCheck
-	176, // 81: writ.node.v1.StatusResponse.problems:type_name -> writ.v1.Problem
-	177, // 82: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
-	66,  // 83: writ.node.v1.StatusResponse.children:type_name -> writ.node.v1.ShardStatus
-	153, // 84: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
-	178, // 85: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
-	154, // 86: writ.node.v1.ShardStatus.follower_lag:type_name -> writ.node.v1.ShardStatus.FollowerLagEntry
-	71,  // 87: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
-	70,  // 88: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
-	155, // 89: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
-	156, // 90: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
-	179, // 91: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	179, // 92: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
-	79,  // 93: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	111, // 94: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
-	179, // 95: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	179, // 96: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	180, // 97: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	111, // 98: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	80,  // 99: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	164, // 100: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	111, // 101: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	3,   // 102: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
-	80,  // 103: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	79,  // 104: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	164, // 105: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	181, // 106: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	179, // 107: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
-	4,   // 108: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
-	179, // 109: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	182, // 110: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	95,  // 111: writ.node.v1.ListBusiestResponse.entities:type_name -> writ.node.v1.BusyEntity
-	179, // 112: writ.node.v1.BusyEntity.entity:type_name -> writ.record.v1.Ref
-	97,  // 113: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
-	2,   // 114: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	157, // 115: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
-	43,  // 116: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
-	39,  // 117: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
-	39,  // 118: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	179, // 119: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	179, // 120: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	111, // 121: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	113, // 122: writ.node.v1.LookupLanesRequest.fingerprints:type_name -> writ.node.v1.FingerprintQuery
-	73,  // 123: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	183, // 124: writ.node.v1.LookupLanesResponse.counters:type_name -> writ.record.v1.Counters
-	37,  // 125: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	184, // 126: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	179, // 127: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	179, // 128: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	185, // 129: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	186, // 130: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	125, // 131: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	73,  // 132: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	187, // 133: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	182, // 134: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
-	179, // 135: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	180, // 136: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	164, // 137: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	127, // 138: writ.node.v1.PurgeLogRequest.waits:type_name -> writ.node.v1.LogWait
-	127, // 139: writ.node.v1.PurgeLogResponse.waits:type_name -> writ.node.v1.LogWait
-	40,  // 140: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	188, // 141: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	188, // 142: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	189, // 143: writ.node.v1.MetaState.AppsEntry.value:type_name -> writ.node.v1.App
-	60,  // 144: writ.node.v1.MetaState.KindRecordsEntry.value:type_name -> writ.node.v1.KindRecord
-	142, // 145: writ.node.v1.KindOptions.RetentionsEntry.value:type_name -> writ.node.v1.KindOptions.Retention
-	190, // 146: writ.node.v1.KindOptions.SagasEntry.value:type_name -> writ.app.v1.Saga
-	56,  // 147: writ.node.v1.SchemaHistory.ProgramsEntry.value:type_name -> writ.node.v1.ProgramHistory
-	57,  // 148: writ.node.v1.ProgramHistory.KindsEntry.value:type_name -> writ.node.v1.KindHistory
-	60,  // 149: writ.node.v1.RecordKindsRequest.RecordsEntry.value:type_name -> writ.node.v1.KindRecord
-	53,  // 150: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
-	5,   // 151: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	11,  // 152: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
-	15,  // 153: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	19,  // 154: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	21,  // 155: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	23,  // 156: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	112, // 157: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	115, // 158: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	117, // 159: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	191, // 160: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
-	25,  // 161: writ.node.v1.NodeService.Redeliver:input_type -> writ.node.v1.RedeliverRequest
-	27,  // 162: writ.node.v1.NodeService.RaiseFormat:input_type -> writ.node.v1.RaiseFormatRequest
-	29,  // 163: writ.node.v1.NodeService.ShardSagas:input_type -> writ.node.v1.ShardSagasRequest
-	30,  // 164: writ.node.v1.NodeService.CountWaiting:input_type -> writ.node.v1.CountWaitingRequest
-	33,  // 165: writ.node.v1.NodeService.SourceBacklog:input_type -> writ.node.v1.SourceBacklogRequest
-	48,  // 166: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	68,  // 167: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	72,  // 168: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	74,  // 169: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	78,  // 170: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	101, // 171: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	103, // 172: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	192, // 173: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
-	75,  // 174: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
-	126, // 175: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
-	51,  // 176: writ.node.v1.AdminService.ReserveStop:input_type -> writ.node.v1.ReserveStopRequest
-	17,  // 177: writ.node.v1.AdminService.Init:input_type -> writ.node.v1.InitRequest
-	105, // 178: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	193, // 179: writ.node.v1.AdminService.Stage:input_type -> writ.node.v1.StageRequest
-	194, // 180: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	107, // 181: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	119, // 182: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	121, // 183: writ.node.v1.AdminService.CountEvents:input_type -> writ.node.v1.CountEventsRequest
-	81,  // 184: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	83,  // 185: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	109, // 186: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	87,  // 187: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	88,  // 188: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
-	170, // 189: writ.node.v1.AdminService.ListSagas:input_type -> writ.node.v1.ListSagasRequest
-	195, // 190: writ.node.v1.AdminService.ChangeSaga:input_type -> writ.node.v1.ChangeSagaRequest
-	90,  // 191: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
-	196, // 192: writ.node.v1.AdminService.RepairEntity:input_type -> writ.node.v1.RepairEntityRequest
-	63,  // 193: writ.node.v1.AdminService.AcceptKinds:input_type -> writ.node.v1.AcceptKindsRequest
-	61,  // 194: writ.node.v1.AdminService.RecordKinds:input_type -> writ.node.v1.RecordKindsRequest
-	58,  // 195: writ.node.v1.AdminService.GetSchemaHistory:input_type -> writ.node.v1.GetSchemaHistoryRequest
-	96,  // 196: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	93,  // 197: writ.node.v1.AdminService.ListBusiest:input_type -> writ.node.v1.ListBusiestRequest
-	99,  // 198: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	85,  // 199: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	123, // 200: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	197, // 201: writ.node.v1.AdminService.Deploy:input_type -> writ.node.v1.DeployRequest
-	198, // 202: writ.node.v1.AdminService.CheckApp:input_type -> writ.node.v1.CheckAppRequest
-	199, // 203: writ.node.v1.AdminService.ListApps:input_type -> writ.node.v1.ListAppsRequest
-	200, // 204: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	201, // 205: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	202, // 206: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	203, // 207: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	204, // 208: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
-	6,   // 209: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	12,  // 210: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	16,  // 211: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	20,  // 212: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	22,  // 213: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	24,  // 214: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	114, // 215: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	116, // 216: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	118, // 217: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	205, // 218: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	26,  // 219: writ.node.v1.NodeService.Redeliver:output_type -> writ.node.v1.RedeliverResponse
-	28,  // 220: writ.node.v1.NodeService.RaiseFormat:output_type -> writ.node.v1.RaiseFormatResponse
-	206, // 221: writ.node.v1.NodeService.ShardSagas:output_type -> writ.node.v1.ListSagasResponse
-	31,  // 222: writ.node.v1.NodeService.CountWaiting:output_type -> writ.node.v1.CountWaitingResponse
-	34,  // 223: writ.node.v1.NodeService.SourceBacklog:output_type -> writ.node.v1.SourceBacklogResponse
-	65,  // 224: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	69,  // 225: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	73,  // 226: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	77,  // 227: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	80,  // 228: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	102, // 229: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	104, // 230: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	207, // 231: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
-	76,  // 232: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	128, // 233: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
-	52,  // 234: writ.node.v1.AdminService.ReserveStop:output_type -> writ.node.v1.ReserveStopResponse
-	18,  // 235: writ.node.v1.AdminService.Init:output_type -> writ.node.v1.InitResponse
-	106, // 236: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	208, // 237: writ.node.v1.AdminService.Stage:output_type -> writ.node.v1.StageResponse
-	209, // 238: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	108, // 239: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	120, // 240: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	122, // 241: writ.node.v1.AdminService.CountEvents:output_type -> writ.node.v1.CountEventsResponse
-	82,  // 242: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	84,  // 243: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	110, // 244: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	92,  // 245: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	89,  // 246: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
-	206, // 247: writ.node.v1.AdminService.ListSagas:output_type -> writ.node.v1.ListSagasResponse
-	210, // 248: writ.node.v1.AdminService.ChangeSaga:output_type -> writ.node.v1.ChangeSagaResponse
-	91,  // 249: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
-	211, // 250: writ.node.v1.AdminService.RepairEntity:output_type -> writ.node.v1.RepairEntityResponse
-	64,  // 251: writ.node.v1.AdminService.AcceptKinds:output_type -> writ.node.v1.AcceptKindsResponse
-	62,  // 252: writ.node.v1.AdminService.RecordKinds:output_type -> writ.node.v1.RecordKindsResponse
-	59,  // 253: writ.node.v1.AdminService.GetSchemaHistory:output_type -> writ.node.v1.GetSchemaHistoryResponse
-	98,  // 254: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	94,  // 255: writ.node.v1.AdminService.ListBusiest:output_type -> writ.node.v1.ListBusiestResponse
-	100, // 256: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	86,  // 257: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	124, // 258: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	212, // 259: writ.node.v1.AdminService.Deploy:output_type -> writ.node.v1.DeployResponse
-	213, // 260: writ.node.v1.AdminService.CheckApp:output_type -> writ.node.v1.CheckAppResponse
-	214, // 261: writ.node.v1.AdminService.ListApps:output_type -> writ.node.v1.ListAppsResponse
-	215, // 262: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	216, // 263: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	217, // 264: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	218, // 265: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	219, // 266: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
-	209, // [209:267] is the sub-list for method output_type
-	151, // [151:209] is the sub-list for method input_type
-	151, // [151:151] is the sub-list for extension type_name
-	151, // [151:151] is the sub-list for extension extendee
-	0,   // [0:151] is the sub-list for field type_name
+	49,  // 79: writ.node.v1.StatusResponse.stop_check:type_name -> writ.node.v1.StopCheck
+	175, // 80: writ.node.v1.StatusResponse.problems:type_name -> writ.v1.Problem
+	176, // 81: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
+	66,  // 82: writ.node.v1.StatusResponse.children:type_name -> writ.node.v1.ShardStatus
+	153, // 83: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
+	177, // 84: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
+	154, // 85: writ.node.v1.ShardStatus.follower_lag:type_name -> writ.node.v1.ShardStatus.FollowerLagEntry
+	71,  // 86: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
+	70,  // 87: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
+	155, // 88: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	156, // 89: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	178, // 90: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	178, // 91: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	79,  // 92: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
+	111, // 93: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
+	178, // 94: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	178, // 95: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	179, // 96: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	111, // 97: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	80,  // 98: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	164, // 99: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	111, // 100: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	3,   // 101: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
+	80,  // 102: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	79,  // 103: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
+	164, // 104: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	180, // 105: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	178, // 106: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
+	4,   // 107: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
+	178, // 108: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	181, // 109: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	95,  // 110: writ.node.v1.ListBusiestResponse.entities:type_name -> writ.node.v1.BusyEntity
+	178, // 111: writ.node.v1.BusyEntity.entity:type_name -> writ.record.v1.Ref
+	97,  // 112: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	2,   // 113: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
+	157, // 114: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	43,  // 115: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
+	39,  // 116: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
+	39,  // 117: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
+	178, // 118: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	178, // 119: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	111, // 120: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	113, // 121: writ.node.v1.LookupLanesRequest.fingerprints:type_name -> writ.node.v1.FingerprintQuery
+	73,  // 122: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	182, // 123: writ.node.v1.LookupLanesResponse.counters:type_name -> writ.record.v1.Counters
+	37,  // 124: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
+	183, // 125: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	178, // 126: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	178, // 127: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	184, // 128: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	185, // 129: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	125, // 130: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	73,  // 131: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	186, // 132: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	181, // 133: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
+	178, // 134: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	179, // 135: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	164, // 136: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	127, // 137: writ.node.v1.PurgeLogRequest.waits:type_name -> writ.node.v1.LogWait
+	127, // 138: writ.node.v1.PurgeLogResponse.waits:type_name -> writ.node.v1.LogWait
+	40,  // 139: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	187, // 140: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	187, // 141: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	188, // 142: writ.node.v1.MetaState.AppsEntry.value:type_name -> writ.node.v1.App
+	60,  // 143: writ.node.v1.MetaState.KindRecordsEntry.value:type_name -> writ.node.v1.KindRecord
+	142, // 144: writ.node.v1.KindOptions.RetentionsEntry.value:type_name -> writ.node.v1.KindOptions.Retention
+	189, // 145: writ.node.v1.KindOptions.SagasEntry.value:type_name -> writ.app.v1.Saga
+	56,  // 146: writ.node.v1.SchemaHistory.ProgramsEntry.value:type_name -> writ.node.v1.ProgramHistory
+	57,  // 147: writ.node.v1.ProgramHistory.KindsEntry.value:type_name -> writ.node.v1.KindHistory
+	60,  // 148: writ.node.v1.RecordKindsRequest.RecordsEntry.value:type_name -> writ.node.v1.KindRecord
+	53,  // 149: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
+	5,   // 150: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	11,  // 151: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
+	15,  // 152: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	19,  // 153: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	21,  // 154: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	23,  // 155: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	112, // 156: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	115, // 157: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	117, // 158: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	190, // 159: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	25,  // 160: writ.node.v1.NodeService.Redeliver:input_type -> writ.node.v1.RedeliverRequest
+	27,  // 161: writ.node.v1.NodeService.RaiseFormat:input_type -> writ.node.v1.RaiseFormatRequest
+	29,  // 162: writ.node.v1.NodeService.ShardSagas:input_type -> writ.node.v1.ShardSagasRequest
+	30,  // 163: writ.node.v1.NodeService.CountWaiting:input_type -> writ.node.v1.CountWaitingRequest
+	33,  // 164: writ.node.v1.NodeService.SourceBacklog:input_type -> writ.node.v1.SourceBacklogRequest
+	48,  // 165: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	68,  // 166: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	72,  // 167: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	74,  // 168: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	78,  // 169: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	101, // 170: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	103, // 171: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	191, // 172: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
+	75,  // 173: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
+	126, // 174: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
+	51,  // 175: writ.node.v1.AdminService.ReserveStop:input_type -> writ.node.v1.ReserveStopRequest
+	17,  // 176: writ.node.v1.AdminService.Init:input_type -> writ.node.v1.InitRequest
+	105, // 177: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	192, // 178: writ.node.v1.AdminService.Stage:input_type -> writ.node.v1.StageRequest
+	193, // 179: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	107, // 180: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	119, // 181: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	121, // 182: writ.node.v1.AdminService.CountEvents:input_type -> writ.node.v1.CountEventsRequest
+	81,  // 183: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	83,  // 184: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	109, // 185: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	87,  // 186: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	88,  // 187: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
+	170, // 188: writ.node.v1.AdminService.ListSagas:input_type -> writ.node.v1.ListSagasRequest
+	194, // 189: writ.node.v1.AdminService.ChangeSaga:input_type -> writ.node.v1.ChangeSagaRequest
+	90,  // 190: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
+	195, // 191: writ.node.v1.AdminService.RepairEntity:input_type -> writ.node.v1.RepairEntityRequest
+	63,  // 192: writ.node.v1.AdminService.AcceptKinds:input_type -> writ.node.v1.AcceptKindsRequest
+	61,  // 193: writ.node.v1.AdminService.RecordKinds:input_type -> writ.node.v1.RecordKindsRequest
+	58,  // 194: writ.node.v1.AdminService.GetSchemaHistory:input_type -> writ.node.v1.GetSchemaHistoryRequest
+	96,  // 195: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	93,  // 196: writ.node.v1.AdminService.ListBusiest:input_type -> writ.node.v1.ListBusiestRequest
+	99,  // 197: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	85,  // 198: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	123, // 199: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	196, // 200: writ.node.v1.AdminService.Deploy:input_type -> writ.node.v1.DeployRequest
+	197, // 201: writ.node.v1.AdminService.CheckApp:input_type -> writ.node.v1.CheckAppRequest
+	198, // 202: writ.node.v1.AdminService.ListApps:input_type -> writ.node.v1.ListAppsRequest
+	199, // 203: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	200, // 204: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	201, // 205: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	202, // 206: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	203, // 207: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
+	6,   // 208: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	12,  // 209: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	16,  // 210: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	20,  // 211: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	22,  // 212: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	24,  // 213: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	114, // 214: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	116, // 215: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	118, // 216: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	204, // 217: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	26,  // 218: writ.node.v1.NodeService.Redeliver:output_type -> writ.node.v1.RedeliverResponse
+	28,  // 219: writ.node.v1.NodeService.RaiseFormat:output_type -> writ.node.v1.RaiseFormatResponse
+	205, // 220: writ.node.v1.NodeService.ShardSagas:output_type -> writ.node.v1.ListSagasResponse
+	31,  // 221: writ.node.v1.NodeService.CountWaiting:output_type -> writ.node.v1.CountWaitingResponse
+	34,  // 222: writ.node.v1.NodeService.SourceBacklog:output_type -> writ.node.v1.SourceBacklogResponse
+	65,  // 223: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	69,  // 224: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	73,  // 225: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	77,  // 226: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	80,  // 227: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	102, // 228: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	104, // 229: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	206, // 230: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
+	76,  // 231: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	128, // 232: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	52,  // 233: writ.node.v1.AdminService.ReserveStop:output_type -> writ.node.v1.ReserveStopResponse
+	18,  // 234: writ.node.v1.AdminService.Init:output_type -> writ.node.v1.InitResponse
+	106, // 235: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	207, // 236: writ.node.v1.AdminService.Stage:output_type -> writ.node.v1.StageResponse
+	208, // 237: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	108, // 238: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	120, // 239: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	122, // 240: writ.node.v1.AdminService.CountEvents:output_type -> writ.node.v1.CountEventsResponse
+	82,  // 241: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	84,  // 242: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	110, // 243: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	92,  // 244: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	89,  // 245: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
+	205, // 246: writ.node.v1.AdminService.ListSagas:output_type -> writ.node.v1.ListSagasResponse
+	209, // 247: writ.node.v1.AdminService.ChangeSaga:output_type -> writ.node.v1.ChangeSagaResponse
+	91,  // 248: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
+	210, // 249: writ.node.v1.AdminService.RepairEntity:output_type -> writ.node.v1.RepairEntityResponse
+	64,  // 250: writ.node.v1.AdminService.AcceptKinds:output_type -> writ.node.v1.AcceptKindsResponse
+	62,  // 251: writ.node.v1.AdminService.RecordKinds:output_type -> writ.node.v1.RecordKindsResponse
+	59,  // 252: writ.node.v1.AdminService.GetSchemaHistory:output_type -> writ.node.v1.GetSchemaHistoryResponse
+	98,  // 253: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	94,  // 254: writ.node.v1.AdminService.ListBusiest:output_type -> writ.node.v1.ListBusiestResponse
+	100, // 255: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	86,  // 256: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	124, // 257: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	211, // 258: writ.node.v1.AdminService.Deploy:output_type -> writ.node.v1.DeployResponse
+	212, // 259: writ.node.v1.AdminService.CheckApp:output_type -> writ.node.v1.CheckAppResponse
+	213, // 260: writ.node.v1.AdminService.ListApps:output_type -> writ.node.v1.ListAppsResponse
+	214, // 261: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	215, // 262: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	216, // 263: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	217, // 264: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	218, // 265: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
+	208, // [208:266] is the sub-list for method output_type
+	150, // [150:208] is the sub-list for method input_type
+	150, // [150:150] is the sub-list for extension type_name
+	150, // [150:150] is the sub-list for extension extendee
+	0,   // [0:150] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }
