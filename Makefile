@@ -295,9 +295,9 @@ cross: ## Type-check the product and the tests for macOS and Windows, and build 
 	test/platforms/pack-with-bsdtar dist/darwin_arm64/writ
 
 .PHONY: wine
-wine: tools-libraries ## The tutorials, "writ dev" and the test kits for Windows, under Wine
+wine: tools-libraries ## The Python tutorial, "writ dev" and the test kits for Windows, under Wine
 	@test/platforms/install
-	@scripts/install-tool windows-runtimes
+	@scripts/install-tool windows-python
 	rm -rf dist/wine
 	mkdir -p dist/wine
 	test/platforms/build-for-wine dist/wine

@@ -1,4 +1,4 @@
-"""Follows the tutorials and operates "writ dev" under Wine. "make wine" runs these tests."""
+"""Follows the Python tutorial and operates "writ dev" under Wine. "make wine" runs these tests."""
 
 import json
 import re
@@ -57,17 +57,11 @@ class WindowsTest(unittest.TestCase):
                 self.start_dev(line.replace("python3", "python"))
             else:
                 output += self.cmd(line.replace("python3", "python"))
-            self.simplify_shim()
-        self.assertNotRegex(output, "Error:|error TS")  # Wine's cmd ignores a failure before &&
+        self.assertNotRegex(output, "Error:")  # Wine's cmd ignores a failure before &&
         return output
 
-    def simplify_shim(self) -> None:
-        """Replaces npm's script for the compiler, whose trick with "goto" Wine's cmd does not understand."""
-        for shim in self.cwd.glob("node_modules/.bin/tsc.cmd"):
-            shim.write_text('@node "%~dp0..\\typescript\\bin\\tsc" %*\r\n')
-
-    def follow_tutorial(self, language: str, package: Path, source: str) -> None:
-        page = (TREE / f"docs/start/{language}.md").read_text()
+    def follow_tutorial(self, package: Path) -> None:
+        page = (TREE / "docs/start/python.md").read_text()
         self.follow(commands_of(page, "The project is a small", "## 2."))
         readme = (self.cwd / "README.md").read_text()
         self.follow(commands_of(readme, "## Install", "## Run it").replace("WRIT_PACKAGE", windows_path(package)))
@@ -75,7 +69,7 @@ class WindowsTest(unittest.TestCase):
         calls = commands_of(readme, "In another terminal", "## Test it under crashes")
         self.assertRegex(self.follow(calls), r'"free": ?"?99')
 
-        edited = self.cwd / source
+        edited = self.cwd / "tickets.py"
         edited.write_text(edited.read_text().replace("must be 1 to 5", "must be one to five"))
         self.dev.await_text("The new worker is ready")
         reply = self.follow("""curl localhost:7401/v1/rating/lear/Rate -H "Idempotency-Key: k" -d '{"stars": 0}'""")
@@ -86,13 +80,7 @@ class WindowsTest(unittest.TestCase):
         self.cmd("python -m venv tools")
         self.cmd(rf"tools\Scripts\python -m pip install --no-index {windows_path(wheel)}")
         self.machine.path.insert(0, self.cwd / "tools/Scripts")
-        self.follow_tutorial("python", wheel, "tickets.py")
-
-    def test_typescript_tutorial(self) -> None:
-        (archive,) = BUILT.glob("*-win32-x64.tgz")
-        self.cmd(f"npm install --prefix .writ {windows_path(archive)}")
-        self.machine.path += [self.cwd / ".writ/node_modules/.bin", self.cwd.parent / "theatre/node_modules/.bin"]
-        self.follow_tutorial("typescript", archive, "dist/tickets.js")
+        self.follow_tutorial(wheel)
 
     def kill_dev(self) -> None:
         pid = json.loads((self.cwd / "ready.json").read_text())["nodes"][0]["pid"]

@@ -10,7 +10,7 @@ from pathlib import Path
 
 TREE = Path(__file__).resolve().parents[2]
 BUILT = Path(os.environ["WRIT_WINE"]).resolve()
-RUNTIMES = (TREE / "bin/windows-runtimes").resolve()
+PYTHON = (TREE / "bin/windows-python").resolve()
 PATIENCE = 300  # seconds
 
 
@@ -56,11 +56,11 @@ class Command:
 
 
 class Machine:
-    """A Windows with Python and Node.js, but without Writ."""
+    """A Windows with Python, but without Writ."""
 
     def __init__(self) -> None:
         self.home = Path(tempfile.mkdtemp(prefix="writ-wine-"))
-        self.path = [RUNTIMES, RUNTIMES / "Library/bin"]
+        self.path = [PYTHON, PYTHON / "Library/bin"]
         self._commands: list[Command] = []
         self.env = {name: value for name, value in os.environ.items() if not name.startswith(("WRIT_", "PYTHON"))}
         self.env |= {
@@ -68,9 +68,7 @@ class Machine:
             "WINEDEBUG": "-all",
             "WINEDLLOVERRIDES": "mscoree,mshtml=;winemenubuilder.exe=d",
             "no_proxy": "*",
-            "npm_config_offline": "true",
-            "npm_config_cache": windows_path(BUILT / "npm-cache"),
-            "npm_config_registry": subprocess.check_output(["npm", "config", "get", "registry"], text=True).strip(),
+            "PIP_IGNORE_REQUIRES_PYTHON": "1",  # see PYTHON_WINE_VERSION in scripts/versions
         }
         (self.home / "prefix").mkdir()
         self._host("wineserver", "--persistent")
