@@ -350,10 +350,14 @@ class Context:
 
     def _page_before(self, table: str, start: bytes, end: bytes | None) -> wire.Page:
         """Returns a page that covers the keys just below end."""
-        for page in self._task.get("pages", []):
+        pages = [page for page in self._task.get("pages", []) if page["table"] == table]
+        for page in pages:
             reaches = "to" not in page or end is not None and end <= page["to"]
-            if page["table"] == table and reaches and (end is None or page.get("from", b"") < end):
+            if reaches and (end is None or page.get("from", b"") < end):
                 return page
+        for page in sorted(pages, key=lambda page: page.get("from", b"")):  # a node refuses a start that it has sent
+            if page.get("from", b"") <= start < page.get("to", b""):
+                start = page["to"]
         self._abort({"table": table, "from": start, "reverse": True, **({} if end is None else {"to": end})})
 
     def _page(self, table: str, key: bytes) -> wire.Page:

@@ -51,6 +51,7 @@ MISTAKES = {
     "no handler": lambda ctx, s: ctx.set_timer("t", c.Item("", 0)) or s,
     "no date": lambda ctx, s: ctx.set_timer("t", Thing(), cron="0 0 30 2 *", catch_up="all") or s,
     "give it catch_up": lambda ctx, s: ctx.set_timer("t", Thing(), months=1) or s,
+    "deadline": lambda ctx, s: ctx.emit("thing", "b", Thing(), deadline=timedelta(hours=1)) or s,
     "24 hours": lambda ctx, s: ctx.reply_later(timedelta(days=2)),
 }
 
@@ -69,6 +70,11 @@ def put(ctx: writ.Context, s: Thing, cmd: Thing) -> Thing:
     for name in Thing.__slots__:
         setattr(s, name, getattr(cmd, name))
     return s
+
+
+@things.event
+def notice(ctx: writ.Context, s: Thing, event: Thing) -> None:
+    pass
 
 
 @things.command
