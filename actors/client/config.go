@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+
+	"writ/internal/base/util/plaintext"
 )
 
 // DefaultCallTimeout limits the duration of a call, including its retries, if the call's context has no
@@ -52,6 +54,8 @@ type Config struct {
 	// GetTLS takes the place of TLS, and is called for each new connection. With [TLSFromFiles], the client follows a
 	// rotation of its certificates.
 	GetTLS func() *tls.Config
+	// Insecure allows sending the token beyond loopback without verified TLS, for example if a service mesh adds TLS.
+	Insecure bool
 	// CallTimeout bounds a call whose context has no deadline. The default is
 	// 60 s.
 	CallTimeout time.Duration
@@ -106,6 +110,9 @@ func (c Config) Validate() error {
 		if err := CheckAddress(a); err != nil {
 			errs = append(errs, err)
 		}
+	}
+	if len(errs) == 0 && !c.Insecure && (c.Token != "" || c.TokenFile != "" || c.GetToken != nil) {
+		errs = append(errs, plaintext.CheckToken(c.Addresses, c.TLS, c.GetTLS, "set Config.TLS, or Config.Insecure if something else protects the connection"))
 	}
 	if c.CallTimeout < 0 || c.AttemptTimeout < 0 || c.MessageMax < 0 {
 		errs = append(errs, errors.New("timeouts and sizes must not be negative"))

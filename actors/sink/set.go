@@ -155,6 +155,9 @@ func (s *Set) open(name string, state *nodev1.MetaState, previous *sink) *sink {
 	k.definition, k.out, k.broken = s.connect(s.Declarations().Complete(name, k.stored.GetJson()))
 	if k.broken == nil {
 		k.keepFormerDefaults()
+		if sender, ok := k.out.(connectors.CredentialSender); ok && k.stored.GetRefusesExposure() {
+			sender.RefuseExposure()
+		}
 		k.promise = k.out.Promise()
 		k.runner, _ = k.out.(functionRunner)
 		k.receiver = receiverOf(k.definition, k.promise)
@@ -275,7 +278,7 @@ func (s *Set) Statuses() []Status {
 	sinks := s.view().sinks
 	for _, name := range slices.Sorted(maps.Keys(sinks)) {
 		k := sinks[name]
-		info := k.info(k.promise)
+		info := k.info(k.out)
 		info.Name, info.Definition = name, k.stored
 		if err := k.unready(); err != nil && !k.discard {
 			info.Problems = []string{err.Error()}

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/connectors"
 	clusterproblem "writ/internal/base/problem"
 	"writ/internal/base/storedtext"
 	nodev1 "writ/proto/writ/node/v1"
@@ -36,6 +37,9 @@ func (s *Sources) Problems(node string, stateIfLed func(entity.Ref) []byte) (lis
 			report(clusterproblem.WebhooksRefused, node, strings.Join(refused, "; "))
 		}
 		d, _ := s.definition(state, name)
+		if exposure := connectors.ExposureOf(d.reader); exposure != "" {
+			report(clusterproblem.CredentialsExposed, "", exposure)
+		}
 		in := &sourcev1.Intake{}
 		if err := proto.Unmarshal(stateIfLed(d.intake), in); err != nil {
 			report(clusterproblem.SourceFailing, "", "its stored state cannot be read: "+err.Error())

@@ -26,6 +26,7 @@ import (
 	"writ/internal/base/util/bearer"
 	"writ/internal/base/util/longlock"
 	"writ/internal/base/util/pause"
+	"writ/internal/base/util/plaintext"
 	"writ/internal/base/util/stack"
 	"writ/internal/base/util/unwanted"
 	"writ/internal/base/workerproto"
@@ -79,6 +80,9 @@ func run(ctx context.Context, cfg Config, app App, registry *entity.Registry, ha
 		u, err := url.Parse(strings.TrimSpace(text))
 		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Port() == "" {
 			return fmt.Errorf("the address %q of a node must have the form http://host:port or https://host:port", text)
+		}
+		if err := cfg.checkToken(u); err != nil {
+			return err
 		}
 		seeds = append(seeds, *u)
 	}
@@ -370,20 +374,38 @@ type upgradedConn struct {
 	in *bufio.Reader
 }
 
+// tlsFor returns a copy of the TLS configuration for a node's URL, or nil if that has no TLS.
+func (c *Config) tlsFor(u *url.URL) *tls.Config {
+	if u.Scheme != "https" {
+		return nil
+	}
+	config := c.TLS
+	if c.GetTLS != nil {
+		config = c.GetTLS()
+	}
+	return cmp.Or(config, &tls.Config{MinVersion: tls.VersionTLS12}).Clone()
+}
+
+// checkToken returns an error if the worker has a token that it must not send to a node's URL.
+func (c *Config) checkToken(u *url.URL) error {
+	if c.Insecure || c.Token == "" && c.TokenFile == "" && c.GetToken == nil {
+		return nil
+	}
+	return plaintext.CheckToken([]string{u.Host}, c.tlsFor(u), nil, "use https://, or set WRIT_INSECURE=true (Config.Insecure) if something else protects the connection")
+}
+
 // connect makes one attempt to reach the node. Each begins with another address of its name.
 func (l *link) connect(ctx context.Context, attempt int) (*upgradedConn, error) {
 	w := l.worker
+	if err := w.cfg.checkToken(&l.url); err != nil { // a node on loopback can name others that are not
+		return nil, err
+	}
 	raw, err := socket.Dialer{First: attempt}.Dial(ctx, l.url.Host)
 	if err != nil {
 		return nil, err
 	}
 	c := &upgradedConn{Conn: resumingConn{raw}}
-	if l.url.Scheme == "https" {
-		config := w.cfg.TLS
-		if w.cfg.GetTLS != nil {
-			config = w.cfg.GetTLS()
-		}
-		config = cmp.Or(config, &tls.Config{MinVersion: tls.VersionTLS12}).Clone()
+	if config := w.cfg.tlsFor(&l.url); config != nil {
 		config.ServerName, config.NextProtos = cmp.Or(config.ServerName, l.serverName, l.url.Hostname()), []string{"http/1.1"}
 		c.Conn = tls.Client(c.Conn, config)
 	}

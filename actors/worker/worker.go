@@ -16,6 +16,7 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"strconv"
 	"strings"
 	"syscall"
 
@@ -71,6 +72,8 @@ type Config struct {
 	// GetTLS takes the place of TLS, and is called for each new connection. With client.TLSFromFiles, the worker follows a
 	// rotation of its certificates.
 	GetTLS func() *tls.Config
+	// Insecure allows sending the token beyond loopback without verified TLS, for example if a service mesh adds TLS.
+	Insecure bool
 	// Name identifies the worker to operators. The default is the host's name and the process id.
 	Name string
 	// Logger defaults to slog.Default().
@@ -117,7 +120,8 @@ func writeManifest(app App) error {
 
 // Main is the main function of a worker. When "writ deploy" starts the binary, Main prints the app's
 // manifest. Otherwise it runs until SIGINT or SIGTERM. It reads its settings from the environment variables
-// WRIT_URL (a comma-separated list), WRIT_WORKER_TOKEN_FILE or else WRIT_TOKEN, WRIT_CA and WRIT_READY_ADDR.
+// WRIT_URL (a comma-separated list), WRIT_WORKER_TOKEN_FILE or else WRIT_TOKEN, WRIT_CA, WRIT_INSECURE and
+// WRIT_READY_ADDR.
 func Main(app App) {
 	if err := runMain(app); err != nil {
 		fmt.Fprintln(os.Stderr, "worker:", err)
@@ -133,6 +137,7 @@ func runMain(app App) error {
 	if cfg.TokenFile == "" {
 		cfg.Token = os.Getenv("WRIT_TOKEN")
 	}
+	cfg.Insecure, _ = strconv.ParseBool(os.Getenv("WRIT_INSECURE")) // anything but true is false
 	if file := os.Getenv("WRIT_CA"); file != "" {
 		var err error
 		if cfg.GetTLS, err = tlsfiles.Follow(file, "", "", slog.Default()); err != nil {

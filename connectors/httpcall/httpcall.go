@@ -80,6 +80,9 @@ func (c *caller) UseLegacyDefaults() []string {
 	return []string{`a 404 or 405 from a wrong URL counts as declined by the receiver: list the statuses that mean that, such as "declined": [400, 402, 409, 422]`}
 }
 
+// Exposure implements [connectors.CredentialSender].
+func (c *caller) Exposure() error { return c.ExposureWith(c.secrets) }
+
 func (c *caller) Promise() connectors.Promise {
 	p := c.Endpoint.Promise()
 	p.OpenMark, p.KeyWindow = true, time.Duration(c.KeyWindow)

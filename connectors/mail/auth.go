@@ -7,19 +7,22 @@ import (
 	"net/smtp"
 	"slices"
 	"strings"
+
+	"writ/internal/base/util/plaintext"
 )
 
 // login implements [smtp.Auth] with a mechanism that the server offers.
 type login struct {
 	user, secret string
 	token        bool     // secret is an OAuth token
+	insecure     bool     // the credentials may be sent without TLS
 	responses    []string // responses to the server's next challenges
 }
 
 func (l *login) Start(server *smtp.ServerInfo) (mechanism string, initial []byte, err error) {
 	offered := strings.Fields(strings.ToUpper(strings.Join(server.Auth, " ")))
 	switch {
-	case !server.TLS && !slices.Contains([]string{"localhost", "127.0.0.1", "::1"}, server.Name):
+	case !server.TLS && !l.insecure && !plaintext.IsLoopback(server.Name):
 		return "", nil, errors.New(`credentials are not sent over an unencrypted connection: set "tls"`)
 	case l.token && slices.Contains(offered, "XOAUTH2"):
 		// With XOAUTH2, the server sends a challenge only to report an error. The client must acknowledge it

@@ -47,6 +47,7 @@ type mailer struct {
 	RepeatAfter connectors.Duration `json:"repeat_after"`
 	Timeout     connectors.Duration `json:"timeout"`
 	connectors.Certificates
+	connectors.Plaintext
 
 	secrets  connectors.Secrets
 	sessions chan struct{}
@@ -85,6 +86,14 @@ func (m *mailer) UseLegacyDefaults() []string {
 	}
 	m.Timeout = connectors.Duration(connectors.DefaultTimeout)
 	return []string{`a server that takes more than 30s to accept a mail leaves its outcome unknown: set "timeout", such as "10m"`}
+}
+
+// Exposure implements [connectors.CredentialSender].
+func (m *mailer) Exposure() error {
+	if m.User != "" && m.TLS == "none" {
+		return cmp.Or(m.CheckHost(m.Server.Host(), `set "tls" to "starttls" or "implicit"`), m.OAuth.Exposure(&m.Plaintext))
+	}
+	return m.OAuth.Exposure(&m.Plaintext)
 }
 
 func (m *mailer) Promise() connectors.Promise {
@@ -147,7 +156,7 @@ func (m *mailer) session(ctx context.Context, use func(*client) error) error {
 	step := m.Timeout.Or(connectors.DefaultTimeout)
 	setup, cancel := context.WithTimeout(ctx, step)
 	defer cancel()
-	auth := &login{user: m.User, token: m.OAuth != nil}
+	auth := &login{user: m.User, token: m.OAuth != nil, insecure: m.Insecure}
 	var err error
 	if auth.token {
 		auth.secret, err = m.OAuth.Token(setup, m.secrets, m.Certificates)

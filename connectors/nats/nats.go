@@ -29,6 +29,7 @@ type publisher struct {
 	Credentials connectors.Secret    `json:"credentials"`
 	Timeout     connectors.Duration  `json:"timeout"`
 	connectors.Certificates
+	connectors.Plaintext
 
 	secrets connectors.Secrets
 	conn    chan *nats.Conn // holds the connection or nil; empty while a goroutine checks it or dials
@@ -60,6 +61,14 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 		return nil, errors.New(`log in one way: with "user" and "password", with "token", or with "credentials"`)
 	}
 	return p, p.ValidateTLS(p.TLS, `add "tls": true`)
+}
+
+// Exposure implements [connectors.CredentialSender].
+func (p *publisher) Exposure() error {
+	if cmp.Or(p.Password, p.Token, p.Credentials) == "" {
+		return nil
+	}
+	return p.CheckAddresses(p.TLS, p.Servers...)
 }
 
 func (p *publisher) Promise() connectors.Promise {

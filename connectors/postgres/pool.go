@@ -1,8 +1,10 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -10,6 +12,7 @@ import (
 
 	"writ/connectors"
 	"writ/internal/base/util/pgdial"
+	"writ/internal/base/util/plaintext"
 )
 
 // Config parses the connection string in a secret. Its errors do not quote the string.
@@ -31,8 +34,34 @@ func Config(url connectors.Secret, secrets connectors.Secrets) (*pgxpool.Config,
 	return config, nil
 }
 
+// exposure is [connectors.CredentialSender.Exposure] for a connection string. Without a password, it has no credential
+// that an eavesdropper could use.
+func exposure(p *connectors.Plaintext, config *pgxpool.Config) (err error) {
+	if config == nil || config.ConnConfig.Password == "" {
+		return nil
+	}
+	first := &pgconn.FallbackConfig{Host: config.ConnConfig.Host, TLSConfig: config.ConnConfig.TLSConfig}
+	for _, host := range append(slices.Clip(config.ConnConfig.Fallbacks), first) {
+		if network, _ := pgconn.NetworkAddress(host.Host, host.Port); network != "unix" && !plaintext.Verifies(host.TLSConfig) {
+			err = cmp.Or(err, p.CheckHost(host.Host, `add sslmode=verify-full to the connection string in the secret of "url"`))
+		}
+	}
+	return err
+}
+
+// checkedConfig is [Config] for a connection that is about to be made.
+func checkedConfig(p *connectors.Plaintext, url connectors.Secret, secrets connectors.Secrets) (*pgxpool.Config, error) {
+	config, err := Config(url, secrets)
+	if err == nil && p.RefusesExposure() {
+		err = exposure(p, config)
+	}
+	return config, err
+}
+
 // database is a connection pool that is replaced whenever the secret with its URL changes.
 type database struct {
+	connectors.Plaintext
+
 	closing sync.WaitGroup
 
 	mu   sync.Mutex
@@ -54,7 +83,7 @@ func (d *database) current(url connectors.Secret, secrets connectors.Secrets) (*
 	if text, err := url.Read(secrets); err != nil || text == d.url {
 		return d.pool, err
 	}
-	config, err := Config(url, secrets)
+	config, err := checkedConfig(&d.Plaintext, url, secrets)
 	if err != nil {
 		return nil, err
 	}

@@ -81,8 +81,15 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 	return w, nil
 }
 
+// Exposure implements [connectors.CredentialSender].
+func (w *writer) Exposure() error {
+	config, _ := Config(w.URL, w.secrets) // a connection reports the error
+	return exposure(&w.Plaintext, config)
+}
+
 func (w *writer) Promise() connectors.Promise {
 	return connectors.Promise{
+		Format:     connectors.FormatOf(w),
 		Timeout:    time.Duration(w.Timeout),
 		Target:     "the database of secret:" + string(w.URL),
 		Duplicates: "once: the table " + w.Table + " stops duplicates in the statement's own transaction",

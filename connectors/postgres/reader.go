@@ -33,9 +33,11 @@ const (
 // Rows that are written under the same row lock arrive in commit order, because a transaction that waited for
 // the lock commits after its holder and gets a higher id.
 type reader struct {
-	URL     connectors.Secret `json:"url" need:"the secret that holds the connection string, as \"secret:NAME\""`
-	Table   string            `json:"table" need:"the name of the outbox table, as in SQL"`
-	Start   string            `json:"start"`
+	URL   connectors.Secret `json:"url" need:"the secret that holds the connection string, as \"secret:NAME\""`
+	Table string            `json:"table" need:"the name of the outbox table, as in SQL"`
+	Start string            `json:"start"`
+	connectors.Plaintext
+
 	secrets connectors.Secrets
 	byTxid  bool
 	// maxConnAge is how long a connection is used before the reader reconnects, which resolves the server's
@@ -82,6 +84,15 @@ func firstID(place string) (int64, error) {
 
 func (r *reader) Describe() (string, []string) { return "table " + r.Table, connectors.Names(r.URL) }
 
+// Exposure implements [connectors.CredentialSender].
+func (r *reader) Exposure() error {
+	config, _ := Config(r.URL, r.secrets) // a connection reports the error
+	return exposure(&r.Plaintext, config)
+}
+
+// Format returns the lowest cluster format at which every node understands the settings.
+func (r *reader) Format() uint32 { return connectors.FormatOf(r) }
+
 func (r *reader) Check(ctx context.Context) error { return r.Verify(ctx, nil) }
 
 func (r *reader) Verify(ctx context.Context, positions map[string]string) error {
@@ -126,7 +137,7 @@ func (r *reader) refresh(ctx context.Context, c *cursor) error {
 	if url, err := r.URL.Read(r.secrets); err != nil || url == c.url && time.Since(c.connected) < r.maxConnAge {
 		return err
 	}
-	config, err := Config(r.URL, r.secrets)
+	config, err := checkedConfig(&r.Plaintext, r.URL, r.secrets)
 	if err != nil {
 		return err
 	}

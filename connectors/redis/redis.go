@@ -77,6 +77,7 @@ type adder struct {
 	Password  connectors.Secret   `json:"password"`
 	Timeout   connectors.Duration `json:"timeout"`
 	connectors.Certificates
+	connectors.Plaintext
 
 	secrets connectors.Secrets
 	slots   chan struct{} // has an element for each connection in use
@@ -97,6 +98,14 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 		return nil, errors.New(`"user" needs "password"`)
 	}
 	return a, a.ValidateTLS(a.TLS, `add "tls": true`)
+}
+
+// Exposure implements [connectors.CredentialSender].
+func (a *adder) Exposure() error {
+	if a.Password == "" {
+		return nil
+	}
+	return a.CheckAddresses(a.TLS, a.Server)
 }
 
 func (a *adder) Promise() connectors.Promise {

@@ -43,6 +43,9 @@ func Open(object []byte, secrets connectors.Secrets) (connectors.Connector, erro
 	return &sender{s, web.NewClient(true, s.Certificates, secrets), secrets}, nil
 }
 
+// Exposure implements [connectors.CredentialSender].
+func (s *sender) Exposure() error { return s.ExposureWith(s.secrets) }
+
 func (s *sender) Promise() connectors.Promise {
 	p := s.Endpoint.Promise(s.Secret)
 	p.RetryFor = s.RetryFor.Or(72 * time.Hour)

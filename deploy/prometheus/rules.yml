@@ -511,6 +511,12 @@ groups:
         annotations:
           runbook: docs/operate/alerts.md#writissuerkeysstale
           summary: Node {{ $labels.instance }} cannot refresh the keys of the issuer {{ $labels.issuer }}
+      - alert: WritCredentialsExposed
+        expr: max by (job, namespace, cluster, subject) (writ_problem{code="credentials_exposed"}) > 0
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writcredentialsexposed
+          summary: The {{ $labels.subject }} sends credentials without verified TLS
       - alert: WritNodeExposed
         expr: writ_security_exposed == 1
         labels: {severity: ticket}

@@ -488,7 +488,15 @@ tests:
       - {series: 'writ_security_half_changed{instance="n1"}', values: 1x70}
       - {series: 'writ_issuer_refresh_failing{instance="n1",issuer="corp"}', values: 1x70}
       - {series: 'writ_issuer_refresh_failing{instance="n2",issuer="corp"}', values: '1x3 0x66'}
+      - {series: 'writ_problem{instance="n1",code="credentials_exposed",subject="sink out"}', values: 1x70}
     alert_rule_test:
+      - eval_time: 1m
+        alertname: WritCredentialsExposed
+        exp_alerts:
+          - exp_labels: {severity: ticket, subject: sink out}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writcredentialsexposed
+              summary: The sink out sends credentials without verified TLS
       - eval_time: 6m
         alertname: WritIssuerKeysStale
         exp_alerts:

@@ -23,6 +23,7 @@ import (
 type target struct {
 	Addr     []string `default:"127.0.0.1:7400" env:"WRIT_ADDR" help:"gRPC addresses of nodes, as host:port. One is enough; give several to fail over."`
 	Token    string   `env:"WRIT_TOKEN" help:"Bearer token, if the cluster requires one."`
+	Insecure bool     `env:"WRIT_INSECURE" help:"Send the token beyond loopback without TLS."`
 	tlsFlags `embed:""`
 
 	renewals *bearer.Source // nil unless Token is from a file
@@ -59,7 +60,11 @@ func (t *target) ProvideCluster(std streams) (*adminclient.Cluster, error) {
 				return nil, err
 			}
 		}
-		t.cluster = adminclient.NewCluster(adminclient.Config{Addresses: t.Addr, Token: t.Token, Renewals: t.renewals, GetTLS: getTLS, Notices: std.err})
+		config := adminclient.Config{Addresses: t.Addr, Token: t.Token, Renewals: t.renewals, GetTLS: getTLS, Insecure: t.Insecure, Notices: std.err}
+		if err := config.CheckToken(); err != nil {
+			return nil, usage("%w", err)
+		}
+		t.cluster = adminclient.NewCluster(config)
 	}
 	return t.cluster, nil
 }

@@ -95,6 +95,14 @@ func (c *Client) UnmarshalJSON(object []byte) error {
 	return nil
 }
 
+// Exposure returns an error if the client's secret would travel without TLS.
+func (c *Client) Exposure(p *connectors.Plaintext) error {
+	if c == nil {
+		return nil
+	}
+	return p.CheckURL("token_url", c.TokenURL)
+}
+
 // Secrets returns the secrets that the client needs.
 func (c *Client) Secrets() []connectors.Secret {
 	if c == nil {

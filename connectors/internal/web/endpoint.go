@@ -29,6 +29,7 @@ type Endpoint struct {
 	Timeout connectors.Duration        `json:"timeout"`
 	OAuth   *oauth.Client              `json:"oauth"`
 	connectors.Certificates
+	connectors.Plaintext
 
 	own []string // the headers that the connector sets
 }
@@ -109,6 +110,21 @@ func (p *Endpoint) Promise(secrets ...connectors.Secret) connectors.Promise {
 	}
 }
 
+// ExposureWith is [connectors.CredentialSender.Exposure] for a connector that has the given secrets.
+func (p *Endpoint) ExposureWith(secrets connectors.Secrets) error {
+	address, _ := p.URL.Read(secrets) // a call reports a missing secret
+	return p.exposure(address)
+}
+
+// exposure counts a secret URL as a credential, because it often contains a token.
+func (p *Endpoint) exposure(address string) error {
+	secretHeader := slices.ContainsFunc(slices.Collect(maps.Values(p.Headers)), func(value connectors.Text) bool { return value.Secret != "" })
+	if !secretHeader && p.Bearer == "" && p.OAuth == nil && p.URL.Secret == "" {
+		return nil
+	}
+	return cmp.Or(p.CheckURL("url", address), p.OAuth.Exposure(&p.Plaintext))
+}
+
 // Request returns a POST request to the endpoint. It fails if a secret or an OAuth token is unavailable.
 func (p *Endpoint) Request(ctx context.Context, secrets connectors.Secrets, body []byte) (r Request, err error) {
 	address, err := p.URL.Read(secrets)
@@ -119,6 +135,9 @@ func (p *Endpoint) Request(ctx context.Context, secrets connectors.Secrets, body
 		u, err := ParseURL(address)
 		if err != nil {
 			return r, fmt.Errorf("the secret %s: %w", p.URL.Secret, err)
+		}
+		if err := p.exposure(address); err != nil && p.RefusesExposure() {
+			return r, err
 		}
 		r.Secrets = append(r.Secrets, address)
 		parts := []string{u.EscapedPath(), u.RawQuery}

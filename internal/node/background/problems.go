@@ -129,6 +129,9 @@ func (w *Watcher) sinkProblems(sinks []sink.Status) (list []*writv1.Problem) {
 		list = append(list, problem.New(problem.SinkNotReady, &writv1.Subject{Sink: name}, `sink %s is declared, but not defined: see "writ sinks set --help"`, name))
 	}
 	for _, s := range sinks {
+		if s.GetExposure() != "" {
+			list = append(list, problem.New(problem.CredentialsExposed, &writv1.Subject{Sink: s.GetName()}, "sink %s: %s", s.GetName(), s.GetExposure()))
+		}
 		if s.Failure != "" && !s.GetDefinition().GetPaused() {
 			list = append(list, problem.New(problem.SinkFailing, &writv1.Subject{Node: w.node.ID, Sink: s.GetName()}, "sink %s: %s", s.GetName(), s.Failure))
 		}

@@ -99,6 +99,8 @@ func (c *definitionCheck) compare(was, is *nodev1.DefinitionInfo) {
 		c.add(wasValid && was.GetType() != manifest.WorkerConnector, name, "its definition is not valid for this binary: "+problems[0])
 	case len(problems) > 0 && (wasValid || len(changed) > 0):
 		c.invalid(was, is)
+	case len(changed) > 0 && definitions.CheckExposure(c.State, is) != nil:
+		c.add(true, name, "its declaration changes, and "+is.GetExposure())
 	case len(changed) > 0:
 		text := "its declaration changes " + strings.Join(changed, ", ")
 		if others := slices.DeleteFunc(c.users(is), func(user string) bool { return user == schema.ProgramName(c.program) }); len(others) > 0 {

@@ -17,6 +17,7 @@ import (
 	"writ/internal/base/dial"
 	"writ/internal/base/platform/socket"
 	"writ/internal/base/util/bearer"
+	"writ/internal/base/util/plaintext"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -32,13 +33,22 @@ type Config struct {
 	Tenant string
 	// KeepTenant has calls refused once the token belongs to another tenant than at the first, unless Tenant is set.
 	KeepTenant bool
-	// TLS and GetTLS are as in client.Config.
-	TLS    *tls.Config
-	GetTLS func() *tls.Config
+	// TLS, GetTLS and Insecure are as in client.Config.
+	TLS      *tls.Config
+	GetTLS   func() *tls.Config
+	Insecure bool
 	// Unary sends each command in its own gRPC call.
 	Unary bool
 	// Notices receives one line if the cluster does not answer for a while. It may be nil.
 	Notices io.Writer
+}
+
+// CheckToken returns an error if the token would leave this machine without verified TLS.
+func (c *Config) CheckToken() error {
+	if c.Token == "" || c.Insecure {
+		return nil
+	}
+	return plaintext.CheckToken(c.Addresses, c.TLS, c.GetTLS, "give --ca or --tls, or --insecure (WRIT_INSECURE) if something else protects the connection")
 }
 
 // Tokens returns the source of the current token.
@@ -122,7 +132,7 @@ func (c *Cluster) Admin() nodev1.AdminServiceClient {
 // Client returns a client for commands and queries.
 func (c *Cluster) Client() (*client.Client, error) {
 	config := client.Config{
-		Addresses: c.Addresses, Token: c.Token, Tenant: c.Tenant, TLS: c.TLS, GetTLS: c.GetTLS, Unary: c.Unary, Private: c.Private, Encoded: true,
+		Addresses: c.Addresses, Token: c.Token, Tenant: c.Tenant, TLS: c.TLS, GetTLS: c.GetTLS, Insecure: c.Insecure, Unary: c.Unary, Private: c.Private, Encoded: true,
 		Troubled: func(e *client.Error) {
 			c.notice.retrying(Readable(&client.Error{Message: e.Message}))
 			if e.Reason == "" && c.unanswered != nil {

@@ -404,6 +404,9 @@ type nodeConn struct {
 }
 
 func (c *Cluster) dial(at endpoint) (*nodeConn, error) {
+	if err := c.CheckToken(); err != nil {
+		return nil, err
+	}
 	monitor := dial.NewMonitor(at.address)
 	conn, err := grpc.NewClient("passthrough:///"+at.address, // the dialer resolves names, at each dial
 		monitor.Dialer(at.dial),

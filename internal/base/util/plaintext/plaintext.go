@@ -2,6 +2,8 @@
 package plaintext
 
 import (
+	"crypto/tls"
+	"fmt"
 	"net"
 	"strings"
 )
@@ -10,4 +12,23 @@ import (
 // name, because the answer could differ when the connection is made.
 func IsLoopback(host string) bool {
 	return strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
+}
+
+// Verifies reports whether a connection with the given configuration checks who the server is. Nil means no TLS.
+func Verifies(config *tls.Config) bool {
+	return config != nil && (!config.InsecureSkipVerify || config.VerifyConnection != nil || config.VerifyPeerCertificate != nil)
+}
+
+// CheckToken returns an error if a token would leave this machine without verified TLS. The addresses are host:port.
+// The function get takes the place of config unless it is nil. The error ends with the advice.
+func CheckToken(addresses []string, config *tls.Config, get func() *tls.Config, advice string) error {
+	if get != nil {
+		config = get()
+	}
+	for _, address := range addresses {
+		if host, _, _ := net.SplitHostPort(address); !IsLoopback(host) && !Verifies(config) {
+			return fmt.Errorf("the token would be sent to %s without verified TLS: %s", address, advice)
+		}
+	}
+	return nil
 }

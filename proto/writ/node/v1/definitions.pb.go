@@ -85,8 +85,10 @@ type Definition struct {
 	// The cluster's active format when the definition was created, 0 if that was below 4. A
 	// definition keeps the defaults of that format, also when it is edited.
 	CreatedFormat uint32 `protobuf:"varint,4,opt,name=created_format,json=createdFormat,proto3" json:"created_format,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// It was last set in format 12 or later, so its calls fail while a changed secret would expose its credentials.
+	RefusesExposure bool `protobuf:"varint,5,opt,name=refuses_exposure,json=refusesExposure,proto3" json:"refuses_exposure,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Definition) Reset() {
@@ -147,6 +149,13 @@ func (x *Definition) GetCreatedFormat() uint32 {
 	return 0
 }
 
+func (x *Definition) GetRefusesExposure() bool {
+	if x != nil {
+		return x.RefusesExposure
+	}
+	return false
+}
+
 // DefinitionInfo is a definition as one node understands it.
 type DefinitionInfo struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -167,6 +176,8 @@ type DefinitionInfo struct {
 	RunningCalls uint32 `protobuf:"varint,9,opt,name=running_calls,json=runningCalls,proto3" json:"running_calls,omitempty"`
 	// The records that a source has yet to read. Only the node that reads it sets this.
 	RemainingRecords *uint64 `protobuf:"varint,10,opt,name=remaining_records,json=remainingRecords,proto3,oneof" json:"remaining_records,omitempty"`
+	// Says that it sends credentials without verified TLS and without the setting "insecure", and how to change that.
+	Exposure string `protobuf:"bytes,11,opt,name=exposure,proto3" json:"exposure,omitempty"`
 	// The node's binary declares it, but no operator has defined it. definition is unset.
 	Missing bool `protobuf:"varint,90,opt,name=missing,proto3" json:"missing,omitempty"`
 	// The definition merged with the binary's declaration. It is empty if no declaration is in effect.
@@ -273,6 +284,13 @@ func (x *DefinitionInfo) GetRemainingRecords() uint64 {
 		return *x.RemainingRecords
 	}
 	return 0
+}
+
+func (x *DefinitionInfo) GetExposure() string {
+	if x != nil {
+		return x.Exposure
+	}
+	return ""
 }
 
 func (x *DefinitionInfo) GetMissing() bool {
@@ -1015,18 +1033,19 @@ var File_writ_node_v1_definitions_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_definitions_proto_rawDesc = "" +
 	"\n" +
-	"\x1ewrit/node/v1/definitions.proto\x12\fwrit.node.v1\x1a\x1bwrit/record/v1/record.proto\x1a\x17writ/sink/v1/sink.proto\"\xb1\x01\n" +
+	"\x1ewrit/node/v1/definitions.proto\x12\fwrit.node.v1\x1a\x1bwrit/record/v1/record.proto\x1a\x17writ/sink/v1/sink.proto\"\xdc\x01\n" +
 	"\n" +
 	"Definition\x12\x12\n" +
 	"\x04json\x18\x01 \x01(\tR\x04json\x12\x16\n" +
 	"\x06paused\x18\x02 \x01(\bR\x06paused\x12\x1a\n" +
 	"\brevision\x18\x03 \x01(\x04R\brevision\x12%\n" +
-	"\x0ecreated_format\x18\x04 \x01(\rR\rcreatedFormat\"4\n" +
+	"\x0ecreated_format\x18\x04 \x01(\rR\rcreatedFormat\x12)\n" +
+	"\x10refuses_exposure\x18\x05 \x01(\bR\x0frefusesExposure\"4\n" +
 	"\x05Class\x12\x15\n" +
 	"\x11CLASS_UNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04SINK\x10\x01\x12\n" +
 	"\n" +
-	"\x06SOURCE\x10\x02\"\xa4\x03\n" +
+	"\x06SOURCE\x10\x02\"\xc0\x03\n" +
 	"\x0eDefinitionInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x128\n" +
 	"\n" +
@@ -1040,7 +1059,8 @@ const file_writ_node_v1_definitions_proto_rawDesc = "" +
 	"\bwarnings\x18\b \x03(\tR\bwarnings\x12#\n" +
 	"\rrunning_calls\x18\t \x01(\rR\frunningCalls\x120\n" +
 	"\x11remaining_records\x18\n" +
-	" \x01(\x04H\x00R\x10remainingRecords\x88\x01\x01\x12\x18\n" +
+	" \x01(\x04H\x00R\x10remainingRecords\x88\x01\x01\x12\x1a\n" +
+	"\bexposure\x18\v \x01(\tR\bexposure\x12\x18\n" +
 	"\amissing\x18Z \x01(\bR\amissing\x12%\n" +
 	"\x0eeffective_json\x18[ \x01(\tR\reffectiveJsonB\x14\n" +
 	"\x12_remaining_records\"\x8c\x01\n" +
