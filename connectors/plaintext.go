@@ -21,7 +21,7 @@ type CredentialSender interface {
 // Plaintext holds the setting "insecure", and helps to implement [CredentialSender].
 type Plaintext struct {
 	// Insecure allows sending credentials without verified TLS, for example if a service mesh adds TLS.
-	Insecure bool `json:"insecure" format:"12"`
+	Insecure bool `json:"insecure"`
 
 	refuses bool
 }

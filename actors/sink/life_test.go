@@ -205,7 +205,8 @@ func TestOnlyAnotherReceiverPreventsARepetition(t *testing.T) {
 		`{"http": {"timeout": "1m", "url": "http://a.invalid", "key_window": "2h", "declined": [402]}, "rate": 9}`: true,
 		`{"http": {"url": "http://b.invalid", "key_window": "1h"}}`:                                                false,
 		`{"http": {"url": "http://a.invalid", "key_window": "1h", "key_header": "Key"}}`:                           false,
-		`{"http": {"url": "http://a.invalid", "key_window": "1h", "bearer": "secret:other"}}`:                      false,
+		`{"http": {"url": "http://a.invalid", "key_window": "1h", "insecure": true}}`:                              true,
+		`{"http": {"url": "http://a.invalid", "key_window": "1h", "bearer": "secret:other", "insecure": true}}`:    false,
 	} {
 		for _, restored := range []bool{false, true} {
 			r := newRig(t, 1, format.Max)
@@ -221,5 +222,27 @@ func TestOnlyAnotherReceiverPreventsARepetition(t *testing.T) {
 				t.Errorf("%s, restored %t: %+v, warned %t", next, restored, step, warned)
 			}
 		}
+	}
+}
+
+func TestExposedDefinitionRunsUntilItIsSetAgain(t *testing.T) {
+	t.Parallel()
+	const exposed = `{"http": {"url": "http://a.invalid", "key_window": "1h", "bearer": "secret:token"}}`
+	allowed := strings.Replace(exposed, `"url"`, `"insecure": true, "url"`, 1)
+	r := newRig(t, 1, format.VerifiedCredentials-1)
+	r.define(exposed)
+	if err := r.try(allowed); err == nil {
+		t.Error("a setting that older nodes would refuse was set")
+	}
+	_ = r.update(func(s *nodev1.MetaState) error { s.ActiveFormat = format.VerifiedCredentials; return nil })
+	if step, status := r.set.begin(nil, posted("alice")), r.set.Statuses()[0]; step.Attempt == nil || status.GetExposure() == "" {
+		t.Errorf("the stored definition must run, and be listed: %+v, %v", step, status)
+	}
+	if err := r.try(exposed); !strings.Contains(fmt.Sprint(err), "verified TLS") {
+		t.Errorf("setting it again: %v", err)
+	}
+	r.define(allowed)
+	if status := r.set.Statuses()[0]; status.GetExposure() != "" {
+		t.Errorf("it is still listed: %v", status)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"writ/connectors"
 	"writ/internal/base/appmetrics"
 	"writ/internal/base/entityext"
+	"writ/internal/base/format"
 	"writ/internal/base/util/longlock"
 	"writ/internal/kinds/remote"
 	nodev1 "writ/proto/writ/node/v1"
@@ -155,6 +156,9 @@ func (s *Set) open(name string, state *nodev1.MetaState, previous *sink) *sink {
 	k.definition, k.out, k.broken = s.connect(s.Declarations().Complete(name, k.stored.GetJson()))
 	if k.broken == nil {
 		k.keepFormerDefaults()
+		if stamper, ok := k.out.(interface{ UseEventTimes() }); ok && k.stored.GetCreatedFormat() < format.SendingTimes {
+			stamper.UseEventTimes()
+		}
 		if sender, ok := k.out.(connectors.CredentialSender); ok && k.stored.GetRefusesExposure() {
 			sender.RefuseExposure()
 		}

@@ -503,3 +503,23 @@ func TestRefusedCommandIsRetriedOnce(t *testing.T) {
 	b.must(&sourcev1.Resolved{Number: b.sent[2].GetProblem()})
 	b.expect(1, 0, 0)
 }
+
+func TestOnlyDecidedProblemsExpire(t *testing.T) {
+	t.Parallel()
+	b, retention := newBench(t), proto.CloneOf(shortRetention)
+	retention.KeepsOpen = true
+	b.must(&sourcev1.Report{Retention: retention})
+	b.batch(3)
+	b.must(&sourcev1.Batch{After: b.state.GetBatches(), Problems: []*sourcev1.Problem{
+		{Record: "rejected", Rejected: true}, {Record: "unknown", Rejected: true, OutcomeUnknown: new(true)},
+	}})
+	b.advance(2 * time.Hour)
+	b.expect(4, 4, 1)
+
+	b.must(&sourcev1.Report{Retention: retention, Outcome: sourcev1.Report_IGNORED, Identity: webhookIdentity("1")})
+	b.advance(time.Second)
+	b.expect(3, 3, 1)
+	b.must(&sourcev1.Forget{Retention: retention, All: true})
+	b.advance(time.Second)
+	b.expect(0, 0, 1)
+}

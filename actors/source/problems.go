@@ -115,6 +115,7 @@ func (in *intake) update(listed, latest *sourcev1.Problem) {
 	listed.State, listed.Content, listed.Conflict = sourcev1.Problem_OPEN, latest.GetContent(), latest.GetConflict()
 	listed.Original, listed.UpdatedAt = latest.GetOriginal(), in.now()
 	in.store(listed)
+	in.review(listed)
 }
 
 // addOrUpdate records a failed attempt to process a source's record, and returns the resulting problem. Its
@@ -137,6 +138,7 @@ func (in *intake) setState(p *sourcev1.Problem, state sourcev1.Problem_State) {
 		in.List.Open--
 	}
 	p.State, p.UpdatedAt = state, in.now()
+	in.review(p)
 	if state != sourcev1.Problem_RETRYING {
 		recordTable.Delete(in.c, ordered(p.GetNumber()))
 		size := min(p.GetSize(), uint64(proto.Size(p)))
@@ -199,13 +201,30 @@ func (in *intake) remove(p *sourcev1.Problem) {
 	in.listChanged = true
 }
 
+// keeps reports whether a problem outlives its retention, because nobody has decided what becomes of its record.
+func (in *intake) keeps(p *sourcev1.Problem) bool {
+	undecided := isOpen(p) && (p.GetOutcomeUnknown() || !p.GetRejected()) || p.GetState() == sourcev1.Problem_RETRYING
+	return undecided && in.GetRetention().GetKeepsOpen()
+}
+
+// review makes the next trim look at a problem again, in case it was kept beyond its retention.
+func (in *intake) review(p *sourcev1.Problem) {
+	if p.GetNumber() <= in.GetList().GetKeptThrough() {
+		in.List.KeptThrough, in.listChanged = p.GetNumber()-1, true
+	}
+}
+
 // trim removes problems, oldest first. It removes one if it has expired, if an operator has asked to forget
 // it, or if the list of problems exceeds its limits. It sets a timer for the next removal.
 func (in *intake) trim() {
 	list, now := in.GetList(), in.c.Time()
 	var next time.Time
 	budget := in.GetRetention().GetStep()
-	for _, p := range problemTable.Range(in.c, "", "") {
+	full := func() bool { return list.GetStored() > maxProblems || list.GetBytes() > maxProblemBytes }
+	if full() {
+		list.KeptThrough = 0
+	}
+	for _, p := range problemTable.Range(in.c, ordered(list.GetKeptThrough()+1), "") {
 		listed := p.GetAt().AsTime()
 		if created := list.GetCreatedAt().AsTime(); listed.Before(created) {
 			// The problem is older than the intake's list of problems, so it was migrated from the storage
@@ -213,18 +232,22 @@ func (in *intake) trim() {
 			listed = created
 		}
 		due, forgotten := listed.Add(in.GetRetention().GetProblems().AsDuration()), p.GetNumber() <= list.GetForgetThrough()
-		if forgotten || list.GetStored() > maxProblems || list.GetBytes() > maxProblemBytes {
+		if forgotten || full() {
 			due = now
 		}
 		if due.After(now) || budget == 0 {
 			next = due
 			break
 		}
+		budget--
+		if in.keeps(p) && !forgotten && !full() {
+			list.KeptThrough = p.GetNumber()
+			continue
+		}
 		if isOpen(p) && !forgotten {
 			list.Expired++
 		}
 		in.remove(p)
-		budget--
 	}
 	if list.GetPagesAsked() < list.GetPages() {
 		next = now
@@ -269,7 +292,7 @@ func (in *intake) forget(f *sourcev1.Forget) (*sourcev1.ForgetResponse, error) {
 	}
 	in.configure(f.GetRetention())
 	if f.GetAll() {
-		in.List.ForgetThrough, in.listChanged = problemCount(in.Intake), true
+		in.List.ForgetThrough, in.List.KeptThrough, in.listChanged = problemCount(in.Intake), 0, true
 	}
 	for _, number := range f.GetNumbers() {
 		if p := in.get(number); p != nil {

@@ -45,14 +45,14 @@ func (p *producer) CheckSamples(ctx context.Context, samples []connectors.Event)
 	}
 	slices.Sort(patterns)
 	for _, pattern := range slices.Compact(patterns) {
-		if err := checkTopic(ctx, client, pattern); err != nil {
+		if err := p.checkTopic(ctx, client, pattern); err != nil {
 			return fmt.Errorf("topic %s: %w", pattern, err)
 		}
 	}
 	return nil
 }
 
-func checkTopic(ctx context.Context, client *kgo.Client, pattern string) error {
+func (p *producer) checkTopic(ctx context.Context, client *kgo.Client, pattern string) error {
 	request := kmsg.NewPtrMetadataRequest()
 	request.IncludeTopicAuthorizedOperations = true
 	if !strings.Contains(pattern, "*") {
@@ -70,7 +70,7 @@ func checkTopic(ctx context.Context, client *kgo.Client, pattern string) error {
 		if matches, _ := path.Match(pattern, *topic.Topic); matches {
 			problem = writable(topic)
 			if problem == nil {
-				warnOfTimestamps(ctx, client, *topic.Topic)
+				p.warnOfTimestamps(ctx, client, *topic.Topic)
 				return nil
 			}
 		}
@@ -79,7 +79,7 @@ func checkTopic(ctx context.Context, client *kgo.Client, pattern string) error {
 		problem = errNoTopic
 	}
 	if problem == nil {
-		warnOfTimestamps(ctx, client, pattern)
+		p.warnOfTimestamps(ctx, client, pattern)
 	}
 	return problem
 }
@@ -128,9 +128,9 @@ func settingsOf(ctx context.Context, client *kgo.Client, resource kmsg.ConfigRes
 const useAppendTime = "set the topic's message.timestamp.type to LogAppendTime"
 
 // warnOfTimestamps tells an operator if a topic would delete or refuse the events of a delayed sink.
-func warnOfTimestamps(ctx context.Context, client *kgo.Client, topic string) {
+func (p *producer) warnOfTimestamps(ctx context.Context, client *kgo.Client, topic string) {
 	warn := advice.Listener(ctx)
-	if warn == nil {
+	if warn == nil || !p.eventTimes {
 		return
 	}
 	if risk := timestampRisk(settingsOf(ctx, client, kmsg.ConfigResourceTypeTopic, topic)); risk != "" {

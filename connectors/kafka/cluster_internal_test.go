@@ -26,3 +26,21 @@ func TestIAMLoginFollowsTheCredentialsFile(t *testing.T) {
 		}
 	}
 }
+
+func TestRisksOfTheEventsTimes(t *testing.T) {
+	t.Parallel()
+	for setting, want := range map[string]string{
+		"retention.ms=3600000":                   "retention of 1h0m0s",
+		"message.timestamp.before.max.ms=600000": "refuses events that are delayed for longer than 10m0s",
+		"message.timestamp.type=LogAppendTime":   "",
+		"retention.ms=-1":                        "",
+		"cleanup.policy=compact":                 "",
+	} {
+		settings := map[string]string{"cleanup.policy": "delete", "retention.ms": "604800000"}
+		name, value, _ := strings.Cut(setting, "=")
+		settings[name] = value
+		if got := timestampRisk(settings); !strings.Contains(got, want) || (got == "") != (want == "") {
+			t.Errorf("%s: %q, want %q", setting, got, want)
+		}
+	}
+}

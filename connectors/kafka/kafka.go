@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"regexp"
 	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -21,9 +22,11 @@ type producer struct {
 	Timeout     connectors.Duration `json:"timeout"`
 	Compression string              `json:"compression"`
 
-	secrets connectors.Secrets
-	codec   kgo.CompressionCodec
-	client  func() (*kgo.Client, error) // created at first use, because a client starts goroutines
+	// eventTimes gives a record the time of its event, instead of the time of sending.
+	eventTimes bool
+	secrets    connectors.Secrets
+	codec      kgo.CompressionCodec
+	client     func() (*kgo.Client, error) // created at first use, because a client starts goroutines
 	// single sends one record at a time, while that record holds the slot in turn.
 	single func() (*kgo.Client, error)
 	turn   chan struct{}
@@ -85,6 +88,9 @@ func (p *producer) UseLegacyDefaults() []string {
 	return []string{`batches are compressed with snappy, which Azure Event Hubs refuses: set "compression" to "none" or "snappy"`}
 }
 
+// UseEventTimes is called for a sink that was created before format 12, whose consumers may rely on those timestamps.
+func (p *producer) UseEventTimes() { p.eventTimes = true }
+
 func (p *producer) Promise() connectors.Promise {
 	return connectors.Promise{
 		Timeout:    p.Timeout.Or(connectors.DefaultTimeout),
@@ -106,7 +112,7 @@ func (p *producer) Send(ctx context.Context, events []connectors.Event) []connec
 		if !topicForm.MatchString(topic) {
 			return connectors.Unfit(fmt.Errorf("topic %q: %s", topic, topicRule))
 		}
-		result := produce(ctx, client, topic, e, func() {})
+		result := p.produce(ctx, client, topic, e, func() {})
 		if result.Outcome == connectors.Refused {
 			// A broker refuses a whole batch, and the client then fails all that waits for the partition.
 			return p.produceAlone(ctx, topic, e)
@@ -123,17 +129,23 @@ func (p *producer) produceAlone(ctx context.Context, topic string, e *connectors
 	}
 	select {
 	case p.turn <- struct{}{}:
-		return produce(ctx, client, topic, e, func() { <-p.turn })
+		return p.produce(ctx, client, topic, e, func() { <-p.turn })
 	case <-ctx.Done():
 		return connectors.Trouble.Because("topic %s: too many events must be sent one by one: check the topic's max.message.bytes", topic)
 	}
 }
 
 // produce sends an event. It calls finished when the client has let go of it, which can be after produce returns.
-func produce(ctx context.Context, client *kgo.Client, topic string, e *connectors.Event, finished func()) connectors.Result {
+func (p *producer) produce(ctx context.Context, client *kgo.Client, topic string, e *connectors.Event, finished func()) connectors.Result {
 	// Make sure that the value is not nil, because a nil value would delete the key from a compacted
 	// topic.
-	record := &kgo.Record{Topic: topic, Key: []byte(e.Key), Value: append([]byte{}, e.Body...), Timestamp: e.Time}
+	record := &kgo.Record{Topic: topic, Key: []byte(e.Key), Value: append([]byte{}, e.Body...)}
+	// The client stamps the time of sending. With the event's time, the broker could delete a delayed record on arrival.
+	if p.eventTimes {
+		record.Timestamp = e.Time
+	} else {
+		record.Headers = append(record.Headers, kgo.RecordHeader{Key: "writ-time", Value: e.Time.UTC().AppendFormat(nil, time.RFC3339Nano)})
+	}
 	for name, value := range e.Metadata {
 		record.Headers = append(record.Headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
 	}

@@ -89,7 +89,6 @@ func (w *writer) Exposure() error {
 
 func (w *writer) Promise() connectors.Promise {
 	return connectors.Promise{
-		Format:     connectors.FormatOf(w),
 		Timeout:    time.Duration(w.Timeout),
 		Target:     "the database of secret:" + string(w.URL),
 		Duplicates: "once: the table " + w.Table + " stops duplicates in the statement's own transaction",

@@ -90,9 +90,6 @@ func (r *reader) Exposure() error {
 	return exposure(&r.Plaintext, config)
 }
 
-// Format returns the lowest cluster format at which every node understands the settings.
-func (r *reader) Format() uint32 { return connectors.FormatOf(r) }
-
 func (r *reader) Check(ctx context.Context) error { return r.Verify(ctx, nil) }
 
 func (r *reader) Verify(ctx context.Context, positions map[string]string) error {

@@ -28,9 +28,11 @@ func TestKafkaRecords(t *testing.T) {
 	e := events[0]
 	equal(t, "record", got, map[string]string{
 		"key": "alice", "value": string(e.Body), "id": e.ID, "type": e.Type,
-		"writ-source": "default/account/alice", "writ-epoch": "1", "writ-sequence": "1",
+		"writ-source": "default/account/alice", "writ-epoch": "1", "writ-sequence": "1", "writ-time": e.Time.UTC().Format(time.RFC3339Nano),
 	})
-	equal(t, "time", records[0].Timestamp, e.Time)
+	if age := time.Since(records[0].Timestamp); age < 0 || age > time.Hour {
+		t.Errorf("the record has the time %v, and its event %v", records[0].Timestamp, e.Time)
+	}
 }
 
 func TestKafkaAway(t *testing.T) {

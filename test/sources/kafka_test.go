@@ -121,7 +121,7 @@ func TestApacheKafka(t *testing.T) {
 	t.Parallel()
 	k := newKafkaRig(t, 1)
 	for name, test := range map[string]func(kafkaRig){
-		"transactions": transactions, "recreated topic": recreatedTopic, "retention": retentionWarning,
+		"transactions": transactions, "recreated topic": recreatedTopic, "retention": shortRetention,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -168,26 +168,19 @@ func recreatedTopic(k kafkaRig) {
 	post()
 }
 
-func retentionWarning(k kafkaRig) {
-	for i, tc := range [][2]string{
-		{"retention.ms=3600000", "retention of 1h0m0s"},
-		{"message.timestamp.before.max.ms=600000", "refuses events that are delayed for longer than 10m0s"},
-		{"message.timestamp.type=LogAppendTime", "[]"},
-		{"retention.ms=-1", "[]"},
-		{"cleanup.policy=compact", "[]"},
-	} {
+// A new sink stamps the time of sending, so no topic deletes or refuses its delayed events.
+func shortRetention(k kafkaRig) {
+	for i, setting := range []string{"retention.ms=3600000", "message.timestamp.before.max.ms=600000"} {
 		topic := fmt.Sprint("retention", i)
-		k.kafka.CreateTopic(k.t, topic, 1, tc[0])
+		k.kafka.CreateTopic(k.t, topic, 1, setting)
 		k.sink(topic)
-		for check, want := range map[bool]string{true: tc[1], false: "[]"} {
-			k.await(func(ctx context.Context) error {
-				list, err := adminclient.Definitions(ctx, k.admin, nodev1.Definition_SINK, topic, check)
-				if err == nil && (len(list[0].GetProblems()) > 0 || !strings.Contains(fmt.Sprint(list[0].GetWarnings()), want)) {
-					err = fmt.Errorf("with %s, check %t: %v", tc[0], check, list[0])
-				}
-				return err
-			})
-		}
+		k.await(func(ctx context.Context) error {
+			list, err := adminclient.Definitions(ctx, k.admin, nodev1.Definition_SINK, topic, true)
+			if err == nil && len(list[0].GetProblems())+len(list[0].GetWarnings()) > 0 {
+				err = fmt.Errorf("with %s: %v", setting, list[0])
+			}
+			return err
+		})
 	}
 }
 

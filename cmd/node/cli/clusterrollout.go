@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"os"
 	"slices"
 	"strings"
@@ -32,6 +33,9 @@ func (c *clusterRolloutCommand) Run(ctx context.Context, std streams) (err error
 		if r.Cluster, err = c.nodes(std); err != nil {
 			fmt.Fprintln(std.err, "warning:", err)
 		}
+		if strings.HasPrefix(c.Addr[0], c.StatefulSet+"-0.") { // it names the nodes as the chart does
+			r.Resolves = resolves
+		}
 		return r.CheckPods(ctx, int(c.CheckPods))
 	}
 	if r.Kube, err = rollout.InCluster(); err != nil {
@@ -44,6 +48,13 @@ func (c *clusterRolloutCommand) Run(ctx context.Context, std streams) (err error
 	}
 	r.Holder, _ = os.Hostname() // the cluster refuses an empty name
 	return r.Run(ctx)
+}
+
+func resolves(ctx context.Context, host string) bool {
+	ctx, cancel := context.WithTimeout(ctx, adminclient.ConnectTimeout)
+	defer cancel()
+	_, err := net.DefaultResolver.LookupHost(ctx, host)
+	return err == nil
 }
 
 var errNoRolloutToken = errors.New("there is no token")

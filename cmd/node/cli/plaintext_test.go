@@ -7,11 +7,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"writ/actors/account"
 	"writ/actors/client"
 	"writ/actors/worker"
 	"writ/cmd/node/node"
+	"writ/internal/base/util/pause"
 	"writ/internal/tools/exitcode"
 	"writ/test/helpers/virtual"
 )
@@ -50,7 +52,10 @@ func TestTokenNeedsTLSBeyondLoopback(t *testing.T) {
 func TestDefinitionsSendCredentialsOnlyOverTLS(t *testing.T) {
 	virtual.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		secret := func(name, value string) { noError(t, os.WriteFile(filepath.Join(dir, name), []byte(value), 0o600)) }
+		secret := func(name, value string) {
+			noError(t, os.WriteFile(filepath.Join(dir, name), []byte(value), 0o600))
+			pause.For(t.Context(), time.Second) // nodes cache a secret
+		}
 		secret("s", "whsec_c2l4dGVlbiBieXRlcyEhIQ==")
 		c := operate(t, 1, account.Kinds, func(cfg *node.Config) { cfg.Secrets = dir })
 		set := func(class, definition string, flags ...string) result {

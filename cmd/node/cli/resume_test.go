@@ -51,10 +51,15 @@ func TestCopyWithProductionsFlagsStopsNobody(t *testing.T) {
 
 			writ("read --entity account/alice").says(t, 0, `"5"`)
 			writ(depositWithKey+" first").says(t, 0, "replayed")
-			writ(depositWithKey+" second").says(t, exitcode.NotExecuted, "writ cluster resume")
+			refused := func() { // the status is that of an unknown outcome if the timeout cuts an attempt short
+				if res := writ(depositWithKey + " second"); res.status == 0 || !strings.Contains(res.err, "takes no commands") {
+					t.Errorf("a command before staging: %v", res)
+				}
+			}
+			refused()
 			writ(`entities repair --entity account/alice --if-version 1 --state {"amount_minor":7,"currency":"EUR"}`).says(t, 0)
 			writ("cluster stage --dry-run").says(t, 0, "would execute")
-			writ(depositWithKey+" second").says(t, exitcode.NotExecuted)
+			refused()
 			writ("cluster stage").says(t, 0)
 			writ(depositWithKey+" second").says(t, 0, "executed")
 

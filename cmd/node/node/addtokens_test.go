@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"writ/actors/client"
+	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/secured"
@@ -66,13 +67,19 @@ func testAddTokens(t *testing.T) {
 	}
 
 	served(t.Context(), "n2", "app")
+	// A table without any token for the existing data stops the first node that gets it.
+	noError(t, c.nodes["n1"].Stop(t.Context()))
+	hasTokens["n1"], c.join = true, []string{c.nodes["n2"].Addresses().Gossip}
+	c.nodes["n1"] = testnode.Start(t, c.config("n1"))
+	if err := <-c.nodes["n1"].Failed(); !strings.Contains(err.Error(), "the token table is refused") {
+		t.Fatal(err)
+	}
+	const old = `, "old": "default"`
+	noError(t, os.WriteFile(tokens, secured.Hashed(fmt.Sprintf(table, old)), 0o600))
 	restart("n1", true)
 	refused("n1", "app")
 	if !served(client.WithTenant(t.Context(), "default"), "n1", "app") {
 		t.Error("a call that names the tenant is executed again")
-	}
-	if !strings.Contains(warnings(), `the tenant "default" has entities`) {
-		t.Errorf("the warnings are %q", warnings())
 	}
 
 	restart("n2", true)
@@ -102,8 +109,11 @@ func testAddTokens(t *testing.T) {
 	delete(c.nodes, "n3")
 	served(t.Context(), "n1", "new")
 
-	noError(t, os.WriteFile(tokens, secured.Hashed(fmt.Sprintf(table, `, "old": "default"`)), 0o600))
 	if strings.Contains(warnings(), `"default"`) {
 		t.Errorf("with a token of that tenant, the warnings are %q", warnings())
+	}
+	noError(t, os.WriteFile(tokens, secured.Hashed(fmt.Sprintf(table, "")), 0o600))
+	if !strings.Contains(warnings(), `the tenant "default" has entities`) {
+		t.Errorf("the warnings are %q", warnings())
 	}
 }

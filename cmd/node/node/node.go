@@ -157,6 +157,7 @@ func Start(starting context.Context, cfg Config) (*Node, error) {
 	n.wg.Go(func() { n.auditor.Run(ctx, cfg.AuditInterval) })
 	n.wg.Go(func() { n.keyWatch.Run(ctx) })
 	n.wg.Go(func() { n.tenantGuard.Run(ctx) })
+	n.wg.Go(func() { n.check(n.tenantGuard.CheckTable(ctx)) })
 	n.wg.Go(func() { n.local.Clocks.Keep(ctx, n.clockFile()) })
 	n.wg.Go(func() { n.auditLog.Run(ctx) })
 	n.wg.Go(func() { n.local.Disk.Run(ctx) })

@@ -11,6 +11,7 @@ import (
 	"filippo.io/age"
 
 	"writ/internal/base/platform/durable"
+	"writ/internal/base/platform/system"
 	"writ/internal/base/util/configfile"
 )
 
@@ -36,6 +37,9 @@ func NewKey(path string) (public string, err error) {
 	}
 	if err != nil {
 		return "", err
+	}
+	if err := system.RestrictToOwner(path); err != nil {
+		return "", errors.Join(err, f.Close(), os.Remove(path))
 	}
 	_, err = fmt.Fprintf(f, "# public key: %s\n%s\n", key.Recipient(), key)
 	return key.Recipient().String(), errors.Join(err, f.Sync(), f.Close(), durable.SyncDir(filepath.Dir(path)))

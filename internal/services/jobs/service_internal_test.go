@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
 	nodev1 "writ/proto/writ/node/v1"
@@ -69,5 +70,17 @@ func TestReadsAfterARestoreAwaitTheInterruption(t *testing.T) {
 				t.Errorf("%s: got %v, %v, want an interrupted job", name, job, err)
 			}
 		})
+	}
+}
+
+func TestJobThatEndedDuringTheBackupIsInterrupted(t *testing.T) {
+	t.Parallel()
+	restore := &nodev1.Restore{CutAt: int64(10 * time.Second), RestoredAt: int64(20 * time.Second)}
+	s := &Service{cfg: Config{Meta: func() *nodev1.MetaState { return &nodev1.MetaState{Restores: []*nodev1.Restore{restore}} }}}
+	for ended, want := range map[int64]nodev1.Job_State{9: nodev1.Job_DONE, 11: nodev1.Job_INTERRUPTED, 21: nodev1.Job_DONE} {
+		job := &nodev1.Job{State: nodev1.Job_DONE, ProgressedAt: timestamppb.New(time.Unix(ended, 0))}
+		if s.markCut(job); job.GetState() != want {
+			t.Errorf("a job that ended at second %d is %v", ended, job.GetState())
+		}
 	}
 }

@@ -35,6 +35,34 @@ func (g *Guard) Warning(ctx context.Context) (string, error) {
 	return entityWarning, nil
 }
 
+// CheckTable returns an error if this node's tokens would hide the entities of "default" that a running node still serves
+// without tokens. The node must then exit, which stops a rolling restart at its first node. CheckTable judges only the
+// table with which the node has started, because a later one may revoke a token.
+func (g *Guard) CheckTable(ctx context.Context) error {
+	if !g.cfg.Credentials.Required() || g.cfg.Credentials.HasWriter(auth.DefaultTenant) {
+		return nil
+	}
+	for pause.For(ctx, startInterval) {
+		if !g.hasAsked() || !g.cfg.CaughtUp() {
+			continue
+		}
+		g.updateOpen(ctx) // a majority is known by now
+		peer := g.open.Load()
+		if peer == nil || g.cfg.Credentials.HasWriter(auth.DefaultTenant) {
+			return nil
+		}
+		asking, cancel := context.WithTimeout(ctx, answerTimeout)
+		found, err := g.defaultHasEntities(asking)
+		cancel()
+		if found {
+			return fmt.Errorf("the token table is refused while node %s has no tokens: %s", peer.name, entityWarning)
+		} else if err == nil {
+			break
+		}
+	}
+	return nil
+}
+
 const (
 	entityWarning = `the tenant "default" has entities, but no token that may write belongs to it, so clients do not see them: ` +
 		`to use data from before the cluster had tokens, give their tokens "tenant": "default"`

@@ -168,7 +168,7 @@ func makePrivate(dir string) error {
 	if err := os.MkdirAll(dir, ownerOnly); err != nil {
 		return err
 	}
-	if err := os.Chmod(dir, ownerOnly); err != nil {
+	if err := cmp.Or(os.Chmod(dir, ownerOnly), system.RestrictToOwner(dir)); err != nil {
 		return err
 	}
 	info, err := os.Stat(dir)

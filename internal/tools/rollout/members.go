@@ -12,28 +12,41 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// CheckPods returns an error if a StatefulSet with the given number of pods has none for a node that the cluster needs. It
-// passes if it cannot ask the nodes, because the change that it guards may be their repair.
+// CheckPods returns an error if a StatefulSet with the given number of pods has none for a node that the cluster needs. If
+// it cannot ask the nodes, it refuses only fewer pods than exist, because any other change may be their repair.
 func (r *Rollout) CheckPods(ctx context.Context, pods int) error {
-	const unchecked = "warning: not checked whether every member of the cluster has a pod:"
 	if r.Cluster == nil {
-		_, err := fmt.Fprintln(r.Out, unchecked, "the nodes cannot be asked")
-		return err
+		return r.checkUnasked(ctx, pods, "the nodes cannot be asked")
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	asking, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	s, err := adminclient.Ask(ctx, r.Cluster, nodev1.NewAdminServiceClient, nodev1.AdminServiceClient.Status, &nodev1.StatusRequest{})
+	s, err := adminclient.Ask(asking, r.Cluster, nodev1.NewAdminServiceClient, nodev1.AdminServiceClient.Status, &nodev1.StatusRequest{})
 	switch names, needed := r.leftOut(s, pods); {
 	case err != nil:
-		_, err = fmt.Fprintln(r.Out, unchecked, adminclient.Plain(err.Error()))
+		return r.checkUnasked(ctx, pods, adminclient.Plain(err.Error()))
 	case len(s.GetMeta().GetNodes()) == 0:
-		_, err = fmt.Fprintln(r.Out, unchecked, s.GetNode(), "has not joined a cluster")
+		return r.checkUnasked(ctx, pods, s.GetNode()+" has not joined a cluster")
 	case len(names) > 0:
-		err = fmt.Errorf(`nodes=%d leaves no pod for %s, which the cluster still needs: upgrade with nodes=%d, or first complete "writ cluster remove" for each. See docs/operate/kubernetes.md#a-refused-upgrade-or-rollback`,
-			pods, strings.Join(names, ", "), needed)
-	default:
-		_, err = fmt.Fprintln(r.Out, "every node that the cluster needs has a pod")
+		return fmt.Errorf(`nodes=%d leaves no pod for %s, which the cluster still needs: upgrade with nodes=%d, or first complete "writ cluster remove" for each. %s`,
+			pods, strings.Join(names, ", "), needed, seeRefusals)
 	}
+	_, err = fmt.Fprintln(r.Out, "every node that the cluster needs has a pod")
+	return err
+}
+
+const seeRefusals = "See docs/operate/kubernetes.md#a-refused-upgrade-or-rollback"
+
+// checkUnasked looks for surplus pods by their names in DNS, which needs neither a token nor a Role. It tries several,
+// because a pod that is not scheduled has no name there.
+func (r *Rollout) checkUnasked(ctx context.Context, pods int, why string) error {
+	const tried = 8
+	for ordinal := pods; r.Resolves != nil && ordinal < pods+tried; ordinal++ {
+		if pod := fmt.Sprint(r.StatefulSet, "-", ordinal); r.Resolves(ctx, pod+"."+r.StatefulSet+"-nodes") {
+			return fmt.Errorf("nodes=%d would stop the pod %s, and it is not known whether the cluster needs it (%s): keep the number of nodes until they can be asked. %s",
+				pods, pod, why, seeRefusals)
+		}
+	}
+	_, err := fmt.Fprintln(r.Out, "warning: not checked whether every member of the cluster has a pod:", why)
 	return err
 }
 

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -102,6 +103,16 @@ func TestWhichNodesNeedAPod(t *testing.T) {
 		}
 		if _, needed := (&Rollout{StatefulSet: "writ"}).leftOut(s, 3); needed != c.needed {
 			t.Errorf("%+v: %d pods are needed", c, needed)
+		}
+	}
+}
+
+func TestFewerPodsAreRefusedIfTheNodesCannotBeAsked(t *testing.T) {
+	t.Parallel()
+	r := Rollout{StatefulSet: "writ", Out: io.Discard, Resolves: func(_ context.Context, host string) bool { return host == "writ-4.writ-nodes" }}
+	for pods, refused := range map[int]bool{3: true, 4: true, 5: false, 6: false} {
+		if err := r.CheckPods(t.Context(), pods); (err != nil) != refused {
+			t.Errorf("%d pods: %v", pods, err)
 		}
 	}
 }

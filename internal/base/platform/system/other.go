@@ -60,3 +60,6 @@ func ProcessorTime() time.Duration { return 0 }
 
 // OpenFilesMax returns a large number, because the limit is unknown on this system.
 func OpenFilesMax() int { return math.MaxInt32 }
+
+// RestrictToOwner does nothing.
+func RestrictToOwner(string) error { return nil }

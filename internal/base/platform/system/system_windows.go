@@ -142,3 +142,25 @@ func durationOf(t windows.Filetime) time.Duration {
 
 // OpenFilesMax returns a large number, because Windows has no such limit.
 func OpenFilesMax() int { return math.MaxInt32 }
+
+// RestrictToOwner lets only the current user use a file, or a directory and what is created in it. They would otherwise
+// inherit the permissions of their parent, whatever their mode.
+func RestrictToOwner(path string) error {
+	user, err := windows.GetCurrentProcessToken().GetTokenUser()
+	if err != nil {
+		return err
+	}
+	descriptor, err := windows.SecurityDescriptorFromString("D:P(A;OICI;FA;;;" + user.User.Sid.String() + ")")
+	if err != nil {
+		return err
+	}
+	list, _, err := descriptor.DACL()
+	if err != nil {
+		return err
+	}
+	const replace = windows.DACL_SECURITY_INFORMATION | windows.PROTECTED_DACL_SECURITY_INFORMATION
+	if err := windows.SetNamedSecurityInfo(path, windows.SE_FILE_OBJECT, replace, nil, nil, list, nil); err != nil {
+		return fmt.Errorf("restrict %s to its owner: %w", path, err)
+	}
+	return nil
+}

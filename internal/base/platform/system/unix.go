@@ -91,3 +91,6 @@ func OpenFilesMax() int {
 	}
 	return int(min(limit.Cur, math.MaxInt32))
 }
+
+// RestrictToOwner does nothing, because the mode of a file or directory says who may read it.
+func RestrictToOwner(string) error { return nil }

@@ -849,7 +849,9 @@ type Retention struct {
 	Problems *durationpb.Duration   `protobuf:"bytes,1,opt,name=problems,proto3" json:"problems,omitempty"`
 	Keys     *durationpb.Duration   `protobuf:"bytes,2,opt,name=keys,proto3" json:"keys,omitempty"`
 	// The number of problems or pages that one message may remove. It derives from the node's limits.
-	Step          uint32 `protobuf:"varint,3,opt,name=step,proto3" json:"step,omitempty"`
+	Step uint32 `protobuf:"varint,3,opt,name=step,proto3" json:"step,omitempty"`
+	// An open problem does not expire if its record was unreadable, or its outcome is unknown. Set from format 12 on.
+	KeepsOpen     bool `protobuf:"varint,4,opt,name=keeps_open,json=keepsOpen,proto3" json:"keeps_open,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -905,6 +907,13 @@ func (x *Retention) GetStep() uint32 {
 	return 0
 }
 
+func (x *Retention) GetKeepsOpen() bool {
+	if x != nil {
+		return x.KeepsOpen
+	}
+	return false
+}
+
 // ProblemList sums up the problems in an intake's tables.
 type ProblemList struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -922,6 +931,8 @@ type ProblemList struct {
 	Pages         uint64                 `protobuf:"varint,7,opt,name=pages,proto3" json:"pages,omitempty"`
 	PagesAsked    uint64                 `protobuf:"varint,8,opt,name=pages_asked,json=pagesAsked,proto3" json:"pages_asked,omitempty"`
 	PagesAnswered uint64                 `protobuf:"varint,9,opt,name=pages_answered,json=pagesAnswered,proto3" json:"pages_answered,omitempty"`
+	// The stored problems up to this number have outlived their retention, and are kept because they are open.
+	KeptThrough   uint64 `protobuf:"varint,10,opt,name=kept_through,json=keptThrough,proto3" json:"kept_through,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1015,6 +1026,13 @@ func (x *ProblemList) GetPagesAsked() uint64 {
 func (x *ProblemList) GetPagesAnswered() uint64 {
 	if x != nil {
 		return x.PagesAnswered
+	}
+	return 0
+}
+
+func (x *ProblemList) GetKeptThrough() uint64 {
+	if x != nil {
+		return x.KeptThrough
 	}
 	return 0
 }
@@ -2232,11 +2250,13 @@ const file_writ_source_v1_source_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\n" +
 	"\n" +
-	"\b_stopped\"\x85\x01\n" +
+	"\b_stopped\"\xa4\x01\n" +
 	"\tRetention\x125\n" +
 	"\bproblems\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bproblems\x12-\n" +
 	"\x04keys\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x04keys\x12\x12\n" +
-	"\x04step\x18\x03 \x01(\rR\x04step\"\xa9\x02\n" +
+	"\x04step\x18\x03 \x01(\rR\x04step\x12\x1d\n" +
+	"\n" +
+	"keeps_open\x18\x04 \x01(\bR\tkeepsOpen\"\xcc\x02\n" +
 	"\vProblemList\x12\x16\n" +
 	"\x06stored\x18\x01 \x01(\x04R\x06stored\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x12\n" +
@@ -2248,7 +2268,9 @@ const file_writ_source_v1_source_proto_rawDesc = "" +
 	"\x05pages\x18\a \x01(\x04R\x05pages\x12\x1f\n" +
 	"\vpages_asked\x18\b \x01(\x04R\n" +
 	"pagesAsked\x12%\n" +
-	"\x0epages_answered\x18\t \x01(\x04R\rpagesAnswered\"\xe8\x02\n" +
+	"\x0epages_answered\x18\t \x01(\x04R\rpagesAnswered\x12!\n" +
+	"\fkept_through\x18\n" +
+	" \x01(\x04R\vkeptThrough\"\xe8\x02\n" +
 	"\x05Batch\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x04R\x05after\x12B\n" +
 	"\tpositions\x18\x02 \x03(\v2$.writ.source.v1.Batch.PositionsEntryR\tpositions\x123\n" +

@@ -87,7 +87,7 @@ func (w *writ) startNode(i int) error {
 	if w.ahead > 0 {
 		env = []string{"WRIT_CLOCK=" + w.ahead.String()}
 	}
-	return w.hosts[i].start(append([]string{w.program}, w.nodes[i].Args(w.flags...)...), env...)
+	return w.hosts[i].start(append([]string{w.program}, w.nodes[i].Args(w.flags...)...), append(process.Throwaway(), env...)...)
 }
 
 func (w *writ) start(ctx context.Context) error {
