@@ -16,7 +16,7 @@ import (
 // The archive testdata/frozen.zip holds logs and shard files of the formats 1 to 11, which version 0.13.0 has written
 // and judged. It must never change, because nothing can write those files any more.
 //
-// Each log has every type of record in its own format, and again in format 11. A line holds an entry's term, its
+// Each formatN.log has every type of record in that format, and again in format 11. A line holds an entry's term, its
 // bytes, the state hash after it, and the checks that have refused its records. A line of files.txt holds a file's
 // name, its log, its index, its state hash and the SHA-256 of its Dump.
 
@@ -65,7 +65,7 @@ func replayFrozen(t *testing.T, s *persistence.Store, name string) {
 func TestFrozenLogs(t *testing.T) {
 	t.Parallel()
 	names, err := fs.Glob(frozen(t), "*.log")
-	if err != nil || len(names) != 12 {
+	if err != nil || len(names) != 13 {
 		t.Fatal(names, err)
 	}
 	for _, name := range names {
