@@ -334,7 +334,7 @@ func (o *outbox) copyToSinks(commit *recordv1.Commit) error {
 		for _, name := range sinks {
 			second := proto.CloneOf(event)
 			second.Destination.Kind, second.Destination.Id, second.Copy = name, a.ref.ID, true
-			second.Request, second.Answers, second.Zeros = nil, nil, nil
+			second.Request, second.Answers = nil, nil
 			if err := o.appendEvent(commit, second); err != nil {
 				return err
 			}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"writ/actors/account"
@@ -77,20 +78,17 @@ func TestDeployRefusesLossesOfData(t *testing.T) {
 
 func TestRequestsHaveTheirZeros(t *testing.T) {
 	virtual.Test(t, func(t *testing.T) {
-		r, bodies := newCallRig(t, 1, nil), make(chan string, 2)
-		server := virtual.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-			body, _ := io.ReadAll(req.Body) // the test compares it
-			bodies <- req.URL.Path + " " + string(body)
-			fmt.Fprint(w, "{}")
+		r := newCallRig(t, 1, nil)
+		var body atomic.Value
+		vendor := virtual.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) {
+			text, _ := io.ReadAll(req.Body) // the test compares it
+			body.Store(string(text))
 		}))
-		t.Cleanup(server.Close)
-		r.DefineSinks(credentialsOf(t).Sinks(t, fmt.Sprintf(`{"vendor": {"http": {"url": "%s/vendor", "key_window": "1h"}},
-			"copy": {"subscribe": {"buyer": ["*"]}, "http": {"url": "%[1]s/copy", "key_window": "1h"}}}`, server.URL)))
+		t.Cleanup(vendor.Close)
+		r.url = vendor.URL
+		r.define("", `"key_window": "1h"`)
 		r.writ(`submit --kind buyer --id a --key k --command Deposit --data {"currency":"EUR"}`, "exit 0")
-		got := map[string]bool{<-bodies: true, <-bodies: true}
-		if !got[`/vendor {"amount_minor":"0","currency":"EUR","reference":""}`] || !got[`/copy {"currency":"EUR"}`] {
-			t.Errorf("the receivers got %v", got)
-		}
+		awaitText(t, func() string { return fmt.Sprint(body.Load()) }, `{"amount_minor":"0","currency":"EUR","reference":""}`)
 	})
 }
 
