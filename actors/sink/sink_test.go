@@ -92,7 +92,7 @@ func define(tb testing.TB, file string) (*Set, error) {
 
 var mistakes = map[string]string{
 	`{}`:                                     "defines nothing",
-	`{"a": {"own": {}}, "a": {}}`:            "twice",
+	`{"a": {"own": {}}, "a": {}}`:            "duplicate",
 	`{"a": {"own": {}}, "b": {}}`:            "needs one connector",
 	`{"a": null}`:                            "JSON object",
 	`{"a b": {"own": {}}}`:                   "a name has",

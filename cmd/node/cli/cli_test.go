@@ -301,7 +301,7 @@ func TestCommandLines(t *testing.T) {
 		"health --http 127.0.0.1":         {2, []string{`address "127.0.0.1": give host:port`}},
 		"submit --kind acount --id a --key k --command writ.account.v1.Deposit": {exitcode.Refused, []string{`INVALID: kind "acount" ` + registered}},
 		"submit --file x --kind account":                                        {2, []string{"--kind cannot be used with --file"}},
-		one + "--json {amount_minor:5}":                                         {2, []string{"--json: names and texts need double quotation marks"}},
+		one + "--json {amount_minor:5}":                                         {2, []string{"--json: it is not valid JSON: invalid character 'a'"}},
 		one + `--json {"amount_minor":5`:                                        {2, []string{"--json: it ends too early"}},
 		one + `--json {"amount":5}`:                                             {exitcode.Refused, []string{`unknown field "amount"; its fields: amount_minor, currency`}},
 		"submit --file " + filepath.Dir(limits):                                 {1, []string{"is a directory"}},

@@ -13,9 +13,6 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
-
 	"writ/internal/base/platform/processgroup"
 	"writ/internal/base/util/configfile"
 	"writ/internal/base/util/pause"
@@ -97,13 +94,9 @@ func manifestLine(text []byte, where string) (found []byte, _ error) {
 
 // readManifest reads a file with a worker's output, or with a manifest that an editor or a shell has reformatted.
 func readManifest(path string) ([]byte, error) {
-	file, err := configfile.Read(path)
+	text, err := configfile.Read(path)
 	if err != nil {
 		return nil, err
-	}
-	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), file)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	// A manifest on one line stays as it is, because its hash is its version.
 	text = bytes.TrimSpace(text)

@@ -73,7 +73,7 @@ func loadSecret(name string, read func(path string) (string, error)) error {
 
 func readSecret(path string) (string, error) {
 	text, err := configfile.Read(path)
-	value := strings.TrimSpace(strings.TrimPrefix(string(text), "\ufeff"))
+	value := strings.TrimSpace(string(text))
 	if err == nil && value == "" {
 		err = fmt.Errorf("%s is empty", path)
 	}

@@ -63,9 +63,6 @@ func ParseLimits(text []byte) (Limits, error) {
 	if err != nil {
 		return l, fmt.Errorf("limits: %w", err)
 	}
-	if name := userjson.Twice(text); name != "" {
-		return l, fmt.Errorf("limits: %q appears twice: remove one", name)
-	}
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&l); err != nil {

@@ -53,9 +53,6 @@ func parseIssuers(data []byte, dir string) (issuerTable, error) {
 	if err != nil {
 		return t, err
 	}
-	if name := userjson.Twice(data); name != "" {
-		return t, fmt.Errorf("%.32q occurs twice in one object: remove one", name)
-	}
 	var entries []json.RawMessage
 	if err := json.Unmarshal(data, &entries); err != nil {
 		return t, err

@@ -29,7 +29,7 @@ var badIssuers = []struct{ old, replacement, says string }{
 	{`"sre"`, `null`, "one string, number or boolean"},
 	{`"sre"`, `["sre"]`, "one string, number or boolean"},
 	{`"sre"`, `""`, "empty string"},
-	{`"sre"`, `"sre", "groups": "dev"`, "twice"},
+	{`"sre"`, `"sre", "groups": "dev"`, "duplicate object member name"},
 	{`"tenant": "ops"`, `"tenant": "ops", "name": "x"`, `cannot have "name"`},
 	{`"tenant": "ops"`, `"tenant": "ops", "expires": "2031-01-31T00:00:00Z"`, `cannot have "expires"`},
 	{`"tenant": "ops"`, `"tenant": ""`, "the tenant must be"},

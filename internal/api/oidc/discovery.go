@@ -1,7 +1,6 @@
 package oidc
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -25,7 +24,6 @@ const (
 	discoveryPath    = "/.well-known/openid-configuration"
 	fetchTimeout     = 10 * time.Second
 	maxDocumentBytes = 1 << 20
-	byteOrderMark    = "\ufeff"
 )
 
 // Source says where an issuer's keys come from.
@@ -110,7 +108,7 @@ func (s Source) newClient() (client, error) {
 			return c, fmt.Errorf(`"ca_file": %w`, err)
 		}
 		config.RootCAs = x509.NewCertPool()
-		if !config.RootCAs.AppendCertsFromPEM(bytes.TrimPrefix(certificates, []byte(byteOrderMark))) {
+		if !config.RootCAs.AppendCertsFromPEM(certificates) {
 			return c, fmt.Errorf(`"ca_file": %s holds no certificate in PEM format`, s.CAFile)
 		}
 	}

@@ -39,9 +39,8 @@ func Marshal(options protojson.MarshalOptions, m proto.Message) ([]byte, error) 
 	if err != nil || m == nil || !fieldtype.MayHaveJSON(m.ProtoReflect().Descriptor()) {
 		return text, err
 	}
-	rest := scanner(text)
-	v, err := rest.value(math.MinInt) // protobuf has limited the nesting
-	if err == nil && convert(options.Resolver, &v, m.ProtoReflect().Descriptor(), unquote) {
+	v, err := parse(text, math.MaxInt) // protobuf has limited the nesting
+	if err == nil && convert(options.Resolver, v, m.ProtoReflect().Descriptor(), unquote) {
 		text = v.Raw
 	}
 	return text, err

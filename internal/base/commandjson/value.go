@@ -2,18 +2,12 @@ package commandjson
 
 import (
 	"bytes"
-	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
-	"unicode/utf8"
 
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
-	"google.golang.org/protobuf/encoding/protojson"
-	"google.golang.org/protobuf/types/known/structpb"
-
+	"writ/internal/base/util/configfile"
 	"writ/internal/base/util/userjson"
 )
 
@@ -66,18 +60,7 @@ func Parse(text []byte) (*Value, error) {
 
 // ParseAny is Parse for a value of any type.
 func ParseAny(text []byte) (*Value, error) {
-	if !utf8.Valid(text) {
-		return nil, errors.New("it is not UTF-8, so characters would be lost: save the file as UTF-8")
-	}
-	if !json.Valid(text) {
-		return nil, explainJSON(text, json.Unmarshal(text, new(json.RawMessage)))
-	}
-	if bytes.Contains(text, []byte(`\u`)) && surrogate.Match(text) && protojson.Unmarshal(text, new(structpb.Value)) != nil {
-		return nil, errors.New(`it has half a character, \ud800 to \udfff: write the character itself`)
-	}
-	rest := scanner(text)
-	v, err := rest.value(0)
-	return &v, err
+	return parse(text, maxDepth)
 }
 
 // Embedded parses v if it is a string that contains a JSON object, and returns that object. Some serializers
@@ -94,13 +77,9 @@ func (v *Value) Embedded() *Value {
 // Body is like Parse for the body of a request or a record. It also accepts a byte order mark and UTF-16,
 // because the body may come from a file.
 func Body(body []byte) (*Value, error) {
-	text, marked := bytes.CutPrefix(body, []byte("\ufeff"))
-	if !marked && !utf8.Valid(body) {
-		// The decoder replaces invalid characters with U+FFFD. If the result contains one, keep the original
-		// bytes, so that Parse refuses them.
-		if decoded, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), body); err == nil && !bytes.ContainsRune(decoded, utf8.RuneError) {
-			text = decoded
-		}
+	text, err := configfile.Text(body)
+	if err != nil {
+		return nil, err
 	}
 	if len(bytes.TrimSpace(text)) == 0 {
 		return nil, errors.New("it is empty: it must be a JSON object, {…}")
@@ -124,107 +103,77 @@ func Values(text []byte) int {
 // at every level.
 const maxDepth = 100
 
-var surrogate = regexp.MustCompile(`\\u[dD][89a-fA-F]`)
-
-// scanner is the rest of a text that is known to be JSON. It costs a fraction of json.Decoder's tokens.
-type scanner []byte
-
-// peek skips white space and separators, and returns the first byte of the next token.
-func (s *scanner) peek() byte {
-	for c := (*s)[0]; c <= ' ' || c == ',' || c == ':'; c = (*s)[0] {
-		*s = (*s)[1:]
+// parse reads a text whose values are nested at most so deeply.
+func parse(text []byte, levels int) (*Value, error) {
+	r := reader{jsontext.NewDecoder(bytes.NewBuffer(text)), text, levels}
+	v, err := r.value()
+	if err == nil && len(bytes.Trim(text[r.InputOffset():], " \t\r\n")) > 0 {
+		err = &jsontext.SyntacticError{Err: errors.New("something follows its end"), ByteOffset: r.InputOffset()}
 	}
-	return (*s)[0]
+	if err != nil && !errors.Is(err, errTooDeep) {
+		fault, at := userjson.Fault(err)
+		err = fmt.Errorf("%s, near %s", fault, snippet(text, at))
+	}
+	return &v, err
 }
 
-func (s *scanner) take(n int) (token []byte) {
-	token, *s = (*s)[:n], (*s)[n:]
-	return token
+var errTooDeep = fmt.Errorf("it is nested too deeply: at most %d levels are read", maxDepth)
+
+type reader struct {
+	*jsontext.Decoder
+	text   []byte
+	levels int
 }
 
 // value reads the next value.
-func (s *scanner) value(depth int) (v Value, err error) {
-	if depth > maxDepth {
-		return v, fmt.Errorf("it is nested too deeply: at most %d levels are read", maxDepth)
+func (r reader) value() (v Value, err error) {
+	if r.StackDepth() > r.levels {
+		return v, errTooDeep
 	}
-	first := s.peek()
-	from := *s
-	switch first {
-	case '{':
-		v, err = s.members(Object, depth)
-	case '[':
-		v, err = s.members(List, depth)
+	if kind := r.PeekKind(); kind == '{' || kind == '[' {
+		return r.members(kind)
+	}
+	raw, err := r.ReadValue()
+	if err != nil {
+		return v, err
+	}
+	v.Raw = r.text[int(r.InputOffset())-len(raw) : r.InputOffset()]
+	switch raw.Kind() {
 	case '"':
-		v.Sort = Text
-		v.Text, err = s.text()
+		var buffer [64]byte
+		text, err := jsontext.AppendUnquote(buffer[:0], raw)
+		v.Sort, v.Text = Text, string(text)
+		return v, err
+	case '0':
+		v.Sort, v.Text = Number, string(raw)
 	case 't', 'f':
 		v.Sort = Bool
-		s.literal()
-	case 'n':
-		s.literal()
 	default:
-		v.Sort, v.Text = Number, string(s.literal())
 	}
-	v.Raw = from[:len(from)-len(*s)]
-	return v, err
-}
-
-func (s *scanner) literal() []byte {
-	if end := bytes.IndexAny(*s, ",]} \t\r\n"); end >= 0 {
-		return s.take(end)
-	}
-	return s.take(len(*s))
-}
-
-func (s *scanner) text() (string, error) {
-	end, escaped := 1, false
-	for ; (*s)[end] != '"'; end++ {
-		if (*s)[end] == '\\' {
-			end, escaped = end+1, true
-		}
-	}
-	quoted := s.take(end + 1)
-	if !escaped {
-		return string(quoted[1:end]), nil
-	}
-	var text string
-	err := json.Unmarshal(quoted, &text)
-	return text, err
-}
-
-// members reads an object or a list.
-func (s *scanner) members(sort Sort, depth int) (Value, error) {
-	v, seen := Value{Sort: sort}, map[string]bool{}
-	s.take(1)
-	for s.peek() != '}' && s.peek() != ']' {
-		if sort == Object {
-			name, err := s.value(depth + 1)
-			if err != nil {
-				return v, err
-			}
-			if seen[name.Text] {
-				return v, fmt.Errorf("%q appears twice", name.Text)
-			}
-			seen[name.Text] = true
-			v.Names = append(v.Names, name.Text)
-		}
-		member, err := s.value(depth + 1)
-		if err != nil {
-			return v, err
-		}
-		v.Members = append(v.Members, member)
-	}
-	s.take(1)
 	return v, nil
 }
 
-// explainJSON returns an error that says what to fix in a text that is not valid JSON.
-func explainJSON(text []byte, err error) error {
-	what, at := userjson.Explain(text, err)
-	if at < 0 {
-		return errors.New(what)
+// members reads an object or a list.
+func (r reader) members(opening jsontext.Kind) (Value, error) {
+	v := Value{Sort: List}
+	if opening == '{' {
+		v.Sort = Object
 	}
-	return fmt.Errorf("%s, near %s", what, snippet(text, at))
+	_, err := r.ReadToken()
+	start := r.InputOffset() - 1
+	for err == nil && r.PeekKind() != '}' && r.PeekKind() != ']' {
+		var member Value
+		if member, err = r.value(); err == nil && v.Sort == Object {
+			v.Names = append(v.Names, member.Text)
+			member, err = r.value()
+		}
+		v.Members = append(v.Members, member)
+	}
+	if err == nil {
+		_, err = r.ReadToken()
+		v.Raw = r.text[start:r.InputOffset()]
+	}
+	return v, err
 }
 
 // snippet returns the text around an offset.

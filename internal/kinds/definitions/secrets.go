@@ -10,9 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
-
 	"writ/internal/base/util/configfile"
 )
 
@@ -65,10 +62,8 @@ func readSecret(dir, name string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	// Remove the trailing newline and the byte order mark that editors and shells add.
-	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), file)
-	value := strings.TrimRight(string(text), "\r\n")
-	if err != nil || value == "" {
+	value := strings.TrimRight(string(file), "\r\n") // editors and shells add a newline
+	if value == "" {
 		return "", fmt.Errorf("%s holds no text", path)
 	}
 	return value, nil

@@ -67,7 +67,7 @@ func readKeys(path string) (k keys, err error) {
 
 func parseKeys(text string) (keys, error) {
 	k := keys{secret: map[string]age.Identity{}}
-	for i, line := range strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n") {
+	for i, line := range strings.Split(text, "\n") {
 		line = strings.TrimSpace(line)
 		if line == "" || line[0] == '#' {
 			continue

@@ -8,10 +8,8 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
 
-	"golang.org/x/text/encoding/unicode"
-
+	"writ/internal/base/util/configfile"
 	"writ/internal/base/util/userjson"
 )
 
@@ -22,8 +20,6 @@ const (
 	maxValues = 400_000
 	// maxLine limits a line that is no object, in bytes.
 	maxLine = 1024
-	// maxCompressed is how many times a file may have been compressed.
-	maxCompressed = 3
 )
 
 // commandFile is the input: a regular file, which can be read more than once, or a pipe.
@@ -71,7 +67,7 @@ func (f *commandFile) read() (next func() (fileObject, error), err error) {
 	if !f.pipe {
 		raw = io.NewSectionReader(f.file, f.from, f.size)
 	}
-	text, err := decode(raw, 0)
+	text, err := decode(raw)
 	if err != nil {
 		return nil, err
 	}
@@ -126,39 +122,26 @@ type objectReader struct {
 	lines bool
 }
 
-// decode returns a file's text as UTF-8. The file may be UTF-8 or UTF-16, optionally compressed with gzip.
-func decode(r io.Reader, decompressed int) (*bufio.Reader, error) {
-	in := bufio.NewReaderSize(r, 64<<10)
-	prefix, err := in.Peek(4)
-	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, err
-	}
-	prefix = append(slices.Clip(prefix), 1, 1, 1, 1)
-	begins := func(text string) bool { return bytes.HasPrefix(prefix, []byte(text)) }
-	order := unicode.LittleEndian
-	switch {
-	case begins("\x1f\x8b") && decompressed < maxCompressed:
-		unpacked, err := gzip.NewReader(in)
-		if err != nil {
+// decode returns a file's text as UTF-8. The file may be UTF-8, or UTF-16 with a byte order mark, optionally compressed
+// with gzip.
+func decode(r io.Reader) (*bufio.Reader, error) {
+	packed := bufio.NewReader(r)
+	r = packed
+	if magic, _ := packed.Peek(2); string(magic) == "\x1f\x8b" { // an error comes again with the next read
+		var err error
+		if r, err = gzip.NewReader(packed); err != nil {
 			return nil, fmt.Errorf("the file looks like gzip, but cannot be decompressed: %w", err)
 		}
-		return decode(unpacked, decompressed+1)
-	case begins("PK\x03\x04"):
-		return nil, errors.New("the file is a workbook or a zip archive: save its content as CSV (see --csv), or as one JSON object per line")
-	case begins("\x1f\x8b"), begins("\xfd7zX"), begins("BZh"), begins("\x28\xb5\x2f\xfd"):
-		return nil, errors.New("the file uses an unsupported compression: decompress it, or use gzip")
-	case begins("\xff\xfe\x00\x00"), begins("\x00\x00\xfe\xff"):
-		return nil, errors.New("the file is UTF-32: save it as UTF-8")
-	case begins("\xef\xbb\xbf"): // a UTF-8 byte order mark
-		_, err = in.Discard(3)
-		return in, err
-	case begins("\xfe\xff"), prefix[0] == 0 && prefix[1] != 0:
-		order = unicode.BigEndian
-	case begins("\xff\xfe"), prefix[0] != 0 && prefix[1] == 0:
-	default:
-		return in, nil
 	}
-	return bufio.NewReaderSize(unicode.UTF16(order, unicode.UseBOM).NewDecoder().Reader(in), 64<<10), nil
+	text := bufio.NewReaderSize(configfile.Decode(r), 64<<10)
+	if _, err := text.Peek(1); err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	// A pipe may stay open, so look only at what has arrived. Each line is checked for UTF-8 later.
+	if start, _ := text.Peek(text.Buffered()); bytes.IndexByte(start, 0) >= 0 {
+		return nil, configfile.ErrNotText
+	}
+	return text, nil
 }
 
 // next returns the next object, or io.EOF at the end of the file. Any other error is a read error.

@@ -51,8 +51,7 @@ type CSV struct {
 // than once.
 type csvLayout struct {
 	CSV
-	log    io.Writer
-	warned bool // true once the warning about lines above the header has been printed
+	log io.Writer
 }
 
 // csvReader converts each row of a CSV file to a JSON object that describes one command, in the same form as
@@ -79,12 +78,8 @@ type csvField struct {
 	sums     runningSums
 }
 
-const (
-	// maxTitleLines is the number of lines at the start of a file that are searched for the header.
-	maxTitleLines = 50
-	// maxColumns is the number of columns that a spreadsheet has.
-	maxColumns = 16_384
-)
+// maxColumns is the number of columns that a spreadsheet has.
+const maxColumns = 16_384
 
 // sameName reports whether two names are equal apart from case, spaces, underscores, hyphens and byte order
 // marks.
@@ -106,9 +101,8 @@ func newRowReader(r io.Reader, delimiter rune) *csv.Reader {
 	return rows
 }
 
-// open finds a CSV file's header and delimiter, and returns a reader for its rows. The header is the first
-// line that contains the name of the id column. If one id was given for all rows, open looks for the name of
-// the idempotency key column instead. Lines above the header, such as a title, are skipped.
+// open reads a CSV file's header, and returns a reader for its rows. The header is the first row, after the line "sep="
+// that Excel may write. The delimiter is the one with which it has the id column, or the key column if one id was given for all rows.
 func (l *csvLayout) open(text *bufio.Reader) (*csvReader, error) {
 	r := &csvReader{csvLayout: l, limit: &rowLimit{in: &newlines{in: text}}}
 	wanted, flag := l.IDColumn, "--id-column"
@@ -116,31 +110,28 @@ func (l *csvLayout) open(text *bufio.Reader) (*csvReader, error) {
 		wanted, flag = l.KeyColumn, "--key-column"
 	}
 	in := bufio.NewReader(r.limit)
-	var lines []string
-	quoted := -1 // the latest line with an odd number of quotation marks, in which a cell may have begun
-	for r.headerLine = 1; r.headerLine <= maxTitleLines; r.headerLine++ {
+	var header string
+	for header == "" || strings.Count(header, `"`)%2 == 1 { // a quoted name may span lines
 		line, err := in.ReadString('\n')
 		if err != nil && !errors.Is(err, io.EOF) {
 			return nil, err
 		}
-		first := len(lines)
-		lines = append(lines, line)
-		if strings.Count(line, `"`)%2 == 1 {
-			first, quoted = quoted, first
-		}
-		for _, delimiter := range ",;\t|" {
-			if first >= 0 && r.parseHeader(strings.Join(lines[first:], ""), delimiter, wanted) {
-				l.warnOfTitle(lines[:first])
-				r.rows, r.limit.delimiter = newRowReader(in, delimiter), byte(delimiter)
-				return r, r.mapColumns()
-			}
+		r.headerLine++
+		if header != "" || strings.TrimSpace(line) != "" && !strings.HasPrefix(line, "sep=") {
+			header += line
 		}
 		if err != nil {
 			break
 		}
 	}
-	return nil, headerError("no header with the column %q is among its first %d lines: name the column with %s, "+
-		`and separate columns with ",", ";", "|" or tabs`, wanted, maxTitleLines, flag)
+	for _, delimiter := range ",;\t|" {
+		if r.parseHeader(header, delimiter, wanted) {
+			r.rows, r.limit.delimiter = newRowReader(in, delimiter), byte(delimiter)
+			return r, r.mapColumns()
+		}
+	}
+	return nil, headerError("its first row, %.200q, has no column %q: remove any lines above the header, name the column with %s, "+
+		`and separate columns with ",", ";", "|" or tabs`, strings.TrimSpace(header), wanted, flag)
 }
 
 // parseHeader sets r.header, and reports whether the text is one row that has the wanted column.
@@ -153,18 +144,6 @@ func (r *csvReader) parseHeader(text string, delimiter rune, wanted string) bool
 	r.header, err = rows.Read()
 	return err == nil && rows.InputOffset() == int64(len(text)) &&
 		slices.ContainsFunc(r.header, func(name string) bool { return sameName(name, wanted) })
-}
-
-// warnOfTitle warns once of the lines above the header.
-func (l *csvLayout) warnOfTitle(lines []string) {
-	var skipped remarks
-	for i, line := range lines {
-		if !l.warned && strings.Trim(line, ",;| \t\n") != "" && !strings.HasPrefix(line, "sep=") {
-			skipped.add(position{line: i + 1}, "skipped, because the header comes later")
-		}
-	}
-	skipped.print(l.log, "warning: ")
-	l.warned = true
 }
 
 func headerError(format string, args ...any) error {

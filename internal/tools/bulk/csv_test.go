@@ -66,10 +66,10 @@ func TestCSVAsSpreadsheetsSaveIt(t *testing.T) {
 	for text, want := range map[string]string{
 		"id,key,amount_minor,reference\nann,k1,500,\"a, b\"":                                         "2" + row,
 		"sep=;\r\nID;Key;Amount Minor;Reference;\r\n;;;;\r\nann;k1;500;a, b;\r\n":                    "4" + row,
-		"Wages\r\rreference\tamountMinor\tkey\tid\ra, b\t 500 \tk1\tann\u00a0\r":                     "4" + row,
+		"\r\rreference\tamountMinor\tkey\tid\ra, b\t 500 \tk1\tann\u00a0\r":                          "4" + row,
 		"id, key, amount_minor, reference\nid, key, amount_minor, reference\nann, k1, 500, \"a, b\"": "3" + row,
 		"id,key,reference\n\"=\"\"007\"\"\",k,\"two\nlines\"\nb,k,":                                  "2 a cell spans several lines",
-		"Wages 5\"\nid,key,\"amount\nminor\",reference\nann,k1,500,\"a, b\"":                         "4" + row,
+		"\nid,key,\"amount\nminor\",reference\nann,k1,500,\"a, b\"":                                  "4" + row,
 		"id,key,amount_minor\na,k,2\nb,k,3\nSumme,k,5":                                               `2 a k amount_minor:2|3 b k amount_minor:3|4 Summe k amount_minor:5 column "amount_minor" is the sum`,
 		"id,key\na,1\nb,2\nc,3": `2 a 1|3 b 2|4 c 3 column "key" numbers the rows`,
 
@@ -89,7 +89,8 @@ func TestCSVAsSpreadsheetsSaveIt(t *testing.T) {
 		"id,amount_minor\n":                                         `no column "key"`,
 		"id,key\n" + strings.Repeat(",", 2*maxValues):               "a row contains ',' more than",
 		"id,key,reference\na,k," + strings.Repeat("[", 2*maxValues): "commas and brackets",
-		"ann,k1,500\n":                                              "no header",
+		"ann,k1,500\n":                                              `its first row, "ann,k1,500", has no column "id"`,
+		"Wages\nid,key\n":                                           "remove any lines above the header",
 	} {
 		if got := readCSV(t, layoutFor(&accountv1.Deposit{}), text); !strings.Contains(got, want) {
 			t.Errorf("%.200q gives %s, want %s", text, got, want)

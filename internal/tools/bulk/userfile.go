@@ -69,7 +69,7 @@ func readText(path string, limit int64, read func(io.Reader) error) error {
 		defer func() { _ = opened.Close() }() // it was only read
 		file = opened
 	}
-	text, err := decode(file, 0)
+	text, err := decode(file)
 	if err != nil {
 		return err
 	}

@@ -3,24 +3,29 @@
 package configfile
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
+	"unicode/utf8"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // MaxBytes is the limit of [Read]. It is far above the size of real files.
 const MaxBytes = 64 << 20
 
-// Read is like [os.ReadFile] for a file or pipe of at most [MaxBytes]. Its errors name the file.
+// Read is like [os.ReadFile] for a file or pipe of at most [MaxBytes]. It applies [Decode]. Its errors name the file.
 func Read(path string) ([]byte, error) {
 	file, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = file.Close() }() // it was only read
-	content, err := io.ReadAll(Limit(file, MaxBytes))
+	content, err := io.ReadAll(Decode(Limit(file, MaxBytes)))
 	if err == nil {
 		return content, nil
 	}
@@ -28,6 +33,22 @@ func Read(path string) ([]byte, error) {
 		err = fmt.Errorf("%s: %w", path, err)
 	}
 	return nil, err
+}
+
+// Decode removes a byte order mark, and converts the UTF-16 that one announces to UTF-8. It leaves other bytes alone.
+func Decode(r io.Reader) io.Reader { return transform.NewReader(r, unicode.BOMOverride(transform.Nop)) }
+
+// ErrNotText is the error for an archive, or for a text in an encoding that no byte order mark names.
+var ErrNotText = errors.New("it is not UTF-8 text: unpack it, or save it as UTF-8")
+
+// Text is like [Decode] for bytes, but refuses what is not UTF-8 afterwards.
+func Text(file []byte) ([]byte, error) {
+	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), file)
+	// The conversion replaces half a character, which could turn two different keys into one.
+	if lossy := !utf8.Valid(file) && bytes.ContainsRune(text, utf8.RuneError); err != nil || lossy || bytes.IndexByte(text, 0) >= 0 {
+		return nil, ErrNotText
+	}
+	return text, nil
 }
 
 // Limit returns a reader that fails once it has read more than limit bytes, whereas [io.LimitReader] would look
