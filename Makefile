@@ -52,10 +52,10 @@ with-docker = go mod download; scripts/with-docker
 all: build lint test ## Build, lint and test
 
 .PHONY: build
-build: ## Build the static binary dist/writ, also under its former name dist/node
+build: ## Build the static binary dist/writ
 	@[ -e dist/writ ] || echo 'Building Writ. The first time this takes a few minutes.'
-	$(rare-gc) go build -ldflags '$(ldflags)' -o dist/ ./cmd/node ./examples/transfers
-	@ln -f dist/node dist/writ
+	$(rare-gc) go build -ldflags '$(ldflags)' -o dist/writ ./cmd/node
+	$(rare-gc) go build -ldflags '$(ldflags)' -o dist/ ./examples/transfers
 
 .PHONY: install
 install: ## Install the binary like "go install", but reuse what other targets have compiled
@@ -139,6 +139,7 @@ generate: tools-generate ## Generate Go code from proto/
 	bin/buf generate
 	scripts/jvm-protos sdk/jvm/proto
 	go run ./cmd/protogen internal/tools/scaffold/_project/proto
+	go run ./cmd/protogen test/proto
 	go generate ./examples/billing ./examples/guides ./examples/sagas
 
 # The same tests fail in "make test-rest" or "make pages" if a page is stale.
@@ -540,6 +541,7 @@ dist/writ-$(RELEASE) dist/wallet-$(RELEASE) dist/load-$(RELEASE) dist/agednode-$
 	git archive $(RELEASE) | tar -x -C "$$release"; \
 	mkdir -p "$$release/test/bench"; \
 	cp -r test/bench/wallet test/bench/load test/bench/agednode "$$release/test/bench/"; \
+	cp -r test/proto "$$release/test/"; \
 	go build -C "$$release" -o '$(CURDIR)/dist/writ-$(RELEASE)' ./cmd/node; \
 	go build -C "$$release" -o '$(CURDIR)/dist/load-$(RELEASE)' ./test/bench/load; \
 	go build -C "$$release" -o '$(CURDIR)/dist/agednode-$(RELEASE)' ./test/bench/agednode; \

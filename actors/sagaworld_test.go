@@ -28,8 +28,8 @@ import (
 	"writ/internal/kinds/saga"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
-	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 const (

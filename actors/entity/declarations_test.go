@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"writ/actors/entity"
-	testingv1 "writ/proto/writ/testing/v1"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 const tills entity.Name[*testingv1.Sum] = "till"

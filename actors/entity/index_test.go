@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"writ/actors/entity"
-	testingv1 "writ/proto/writ/testing/v1"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 func TestBadIndexesAreNamed(t *testing.T) {

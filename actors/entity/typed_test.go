@@ -13,7 +13,7 @@ import (
 	"writ/actors/account"
 	"writ/actors/entity"
 	accountv1 "writ/proto/writ/account/v1"
-	testingv1 "writ/proto/writ/testing/v1"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 func TestCompilerChecksDeclarations(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"writ/actors/entitytest"
 	"writ/connectors"
 	sinkv1 "writ/proto/writ/sink/v1"
-	testingv1 "writ/proto/writ/testing/v1"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // The state of a payer is the story of its calls.

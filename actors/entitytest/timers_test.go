@@ -14,7 +14,7 @@ import (
 	"writ/actors/entitytest"
 	"writ/connectors"
 	sinkv1 "writ/proto/writ/sink/v1"
-	testingv1 "writ/proto/writ/testing/v1"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 var renew = entity.NewCommand[*testingv1.Renew, *num](counters)

@@ -13,7 +13,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/workerproto"
-	v1 "writ/proto/writ/conformance/v1"
+	v1 "writ/test/proto/writ/conformance/v1"
 )
 
 // eagerNode accepts a worker after the time that is its name. It sends work then, and again after the worker's leave.

@@ -570,7 +570,7 @@ groups:
           runbook: docs/operate/alerts.md#writsourcelagging
           summary: Source {{ $labels.source }} has not caught up for more than five minutes
       - alert: WritSourceProblems
-        # Before format 4, problems cannot be resolved, so only those of the last hour count.
+        # For a source that has no list of problems yet, only those of the last hour count.
         expr: >-
           max by (job, namespace, cluster, source) (writ_source_open_problems) > 0
           or (time() - max by (job, namespace, cluster, source) (writ_source_last_problem_timestamp_seconds > 0) < 3600 unless on (job, namespace, cluster, source) writ_source_open_problems)

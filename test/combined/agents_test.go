@@ -16,10 +16,10 @@ import (
 	"writ/actors/worker"
 	"writ/internal/base/entityext"
 	"writ/internal/base/problem"
-	v1 "writ/proto/writ/combined/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 	"writ/test/check"
+	v1 "writ/test/proto/writ/combined/v1"
 )
 
 const agentKind entity.Name[*v1.Desk] = "agent"

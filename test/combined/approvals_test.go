@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	v1 "writ/proto/writ/combined/v1"
 	"writ/test/check"
+	v1 "writ/test/proto/writ/combined/v1"
 )
 
 const (

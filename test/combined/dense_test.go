@@ -7,8 +7,8 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	v1 "writ/proto/writ/combined/v1"
 	"writ/test/check"
+	v1 "writ/test/proto/writ/combined/v1"
 )
 
 // A dense seed looks for races. It lasts only seconds, in which leaders change again and again, and each node has

@@ -12,9 +12,9 @@ import (
 	"writ/actors/entity"
 	"writ/actors/worker"
 	"writ/internal/base/shardmap"
-	v1 "writ/proto/writ/combined/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
+	v1 "writ/test/proto/writ/combined/v1"
 )
 
 // An opinion is a prompt for the sink "expert". Its function has no limits, so sagas call it directly on any node. It

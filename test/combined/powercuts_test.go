@@ -20,7 +20,7 @@ import (
 	"writ/internal/tools/suite"
 	"writ/persistence"
 	"writ/persistence/persistencetest"
-	v1 "writ/proto/writ/combined/v1"
+	v1 "writ/test/proto/writ/combined/v1"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	v1 "writ/proto/writ/combined/v1"
+	v1 "writ/test/proto/writ/combined/v1"
 )
 
 const processorAddress = "127.77.1.1:80"

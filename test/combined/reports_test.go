@@ -17,9 +17,9 @@ import (
 	"writ/actors/entity"
 	"writ/internal/base/util/protoref"
 	"writ/internal/tools/adminclient"
-	v1 "writ/proto/writ/combined/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/secured"
+	v1 "writ/test/proto/writ/combined/v1"
 )
 
 // inspect runs a subcommand that changes nothing, and compares what it says with what has happened.

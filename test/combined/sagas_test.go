@@ -15,11 +15,11 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/tools/adminclient"
-	v1 "writ/proto/writ/combined/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 	"writ/test/check"
 	"writ/test/helpers/secured"
+	v1 "writ/test/proto/writ/combined/v1"
 )
 
 const (

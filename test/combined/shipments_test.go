@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	v1 "writ/proto/writ/combined/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
+	v1 "writ/test/proto/writ/combined/v1"
 )
 
 const (

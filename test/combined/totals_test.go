@@ -9,10 +9,10 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	v1 "writ/proto/writ/combined/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/test/check"
+	v1 "writ/test/proto/writ/combined/v1"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	v1 "writ/proto/writ/combined/v1"
+	v1 "writ/test/proto/writ/combined/v1"
 )
 
 // This file generates the sagas that sagas_test.go runs.

@@ -7,8 +7,8 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"writ/actors/entity"
-	v1 "writ/proto/writ/combined/v1"
 	"writ/test/check"
+	v1 "writ/test/proto/writ/combined/v1"
 )
 
 const (

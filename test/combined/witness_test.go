@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	v1 "writ/proto/writ/combined/v1"
+	v1 "writ/test/proto/writ/combined/v1"
 )
 
 // witness knows what has really happened to the entities of the generated kinds. Each run of a handler is a

@@ -19,8 +19,8 @@ import (
 
 	"writ/actors/worker"
 	"writ/internal/kinds/apps/manifest"
-	v1 "writ/proto/writ/combined/v1"
 	nodev1 "writ/proto/writ/node/v1"
+	v1 "writ/test/proto/writ/combined/v1"
 )
 
 const appName = "generated"

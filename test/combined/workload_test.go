@@ -19,10 +19,10 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/internal/tools/adminclient"
-	v1 "writ/proto/writ/combined/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/check"
 	"writ/test/helpers/secured"
+	v1 "writ/test/proto/writ/combined/v1"
 )
 
 const (

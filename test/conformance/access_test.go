@@ -20,9 +20,9 @@ import (
 	"writ/internal/base/util/wait"
 	"writ/internal/base/workerproto"
 	"writ/internal/tools/adminclient"
-	v1 "writ/proto/writ/conformance/v1"
 	"writ/test/helpers/certs"
 	"writ/test/helpers/secured"
+	v1 "writ/test/proto/writ/conformance/v1"
 )
 
 func TestAWorkerNeedsATokenForItsKinds(t *testing.T) {

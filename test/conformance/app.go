@@ -13,7 +13,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/worker"
-	v1 "writ/proto/writ/conformance/v1"
+	v1 "writ/test/proto/writ/conformance/v1"
 )
 
 const (

@@ -22,8 +22,8 @@ import (
 	"writ/internal/base/workerproto"
 	"writ/internal/kinds/apps/manifest"
 	"writ/internal/tools/adminclient"
-	v1 "writ/proto/writ/conformance/v1"
 	"writ/test/helpers/secured"
+	v1 "writ/test/proto/writ/conformance/v1"
 )
 
 // scriptedWorker is a worker's end of a connection to a real node.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"writ/internal/base/workerproto"
-	v1 "writ/proto/writ/conformance/v1"
+	v1 "writ/test/proto/writ/conformance/v1"
 )
 
 // vendorLimit is the limit of the application's sink function.

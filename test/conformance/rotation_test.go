@@ -16,8 +16,8 @@ import (
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	"writ/internal/tools/adminclient"
-	v1 "writ/proto/writ/conformance/v1"
 	"writ/test/helpers/certs"
+	v1 "writ/test/proto/writ/conformance/v1"
 )
 
 func TestWorkersAndClientsFollowANewCA(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"writ/actors/entity"
-	v1 "writ/proto/writ/conformance/v1"
+	v1 "writ/test/proto/writ/conformance/v1"
 )
 
 var (

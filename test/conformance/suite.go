@@ -27,8 +27,8 @@ import (
 	"writ/internal/tools/deploycheck"
 	"writ/internal/tools/process"
 	"writ/internal/tools/process/processtest"
-	v1 "writ/proto/writ/conformance/v1"
 	nodev1 "writ/proto/writ/node/v1"
+	v1 "writ/test/proto/writ/conformance/v1"
 )
 
 // Worker is an implementation of the application.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"writ/internal/base/workerproto"
-	v1 "writ/proto/writ/conformance/v1"
+	v1 "writ/test/proto/writ/conformance/v1"
 )
 
 func (n scriptedNode) tell(what workerproto.FrameType, number uint64) {

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/internal/base/workerproto"
-	v1 "writ/proto/writ/conformance/v1"
+	v1 "writ/test/proto/writ/conformance/v1"
 )
 
 // scriptedNode is a node's end of a worker's connection. A test sends each frame itself, because a real node would

@@ -3,6 +3,7 @@ package connectors_test
 import (
 	"crypto/tls"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kfake"
 

@@ -11,7 +11,7 @@ import (
 	"writ/actors/entity"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
-	testingv1 "writ/proto/writ/testing/v1"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 const moveAccounts = "INSERT INTO mirror._cursors TABLE other._cursors; ALTER TABLE other.account SET SCHEMA mirror"

@@ -17,7 +17,7 @@ import (
 	"writ/cmd/node/nodetest"
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/process/processtest"
-	testingv1 "writ/proto/writ/testing/v1"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 const orderCount = 12

@@ -12,8 +12,8 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/cmd/node/node"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/secured"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 const orders entity.Name[*testingv1.Order] = "order"

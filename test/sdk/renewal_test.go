@@ -29,10 +29,10 @@ import (
 	"writ/internal/base/util/pause"
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/process"
-	v1 "writ/proto/writ/testing/v1"
 	"writ/test/conformance"
 	"writ/test/helpers/issuer"
 	"writ/test/helpers/secured"
+	v1 "writ/test/proto/writ/testing/v1"
 )
 
 const (

@@ -25,9 +25,9 @@ import (
 	"writ/cmd/node/node"
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/adminclient"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/certs"
 	"writ/test/helpers/secured"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // kinds adds a waiter to the accounts. Its command Act defers the reply for the duration in what. Touch

@@ -21,8 +21,8 @@ import (
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/process"
 	"writ/internal/tools/process/processtest"
-	v1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/secured"
+	v1 "writ/test/proto/writ/testing/v1"
 )
 
 const studioSinks = `{"go-render": {}, "go-pay": {}, "python-render": {}, "python-pay": {}, "typescript-render": {}, "typescript-pay": {}}`

@@ -21,10 +21,10 @@ import (
 	"writ/cmd/node/cli"
 	"writ/internal/base/util/pause"
 	"writ/internal/tools/exitcode"
-	v1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/issuer"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
+	v1 "writ/test/proto/writ/testing/v1"
 )
 
 const (

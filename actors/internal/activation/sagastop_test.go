@@ -5,7 +5,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
-	v1 "writ/proto/writ/testing/v1"
+	v1 "writ/test/proto/writ/testing/v1"
 )
 
 func TestASagaCausesCallsThroughUndeclaredRequests(t *testing.T) {

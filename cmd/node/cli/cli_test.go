@@ -33,9 +33,9 @@ import (
 	"writ/internal/tools/process/processtest"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // ownKinds are the example's kinds, and one whose messages the program lacks: they

@@ -20,9 +20,9 @@ import (
 	"writ/actors/entitytest"
 	"writ/cmd/node/node"
 	"writ/internal/tools/exitcode"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 const customers entity.Name[*testingv1.Told] = "customer"

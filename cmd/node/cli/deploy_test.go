@@ -24,10 +24,10 @@ import (
 	"writ/cmd/node/nodetest"
 	"writ/internal/base/util/pause"
 	"writ/internal/tools/adminclient"
-	v1 "writ/proto/writ/combined/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
+	v1 "writ/test/proto/writ/combined/v1"
 )
 
 const visitsKind entity.Name[*v1.Session] = "visits"

@@ -12,8 +12,8 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/worker"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // shopWith returns a version of an app, with the named changes.

@@ -19,7 +19,7 @@ import (
 	"writ/actors/entity"
 	"writ/cmd/node/node"
 	"writ/internal/tools/process/processtest"
-	testingv1 "writ/proto/writ/testing/v1"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // freePorts is the first of four ports that nobody uses, TCP or UDP.

@@ -12,10 +12,10 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/internal/services/backup/restore"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/sharding"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 const payers entity.Name[*testingv1.Sum] = "payer"

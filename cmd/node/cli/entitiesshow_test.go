@@ -10,8 +10,8 @@ import (
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	"writ/internal/tools/exitcode"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 func shelfKinds() []entity.Definer {

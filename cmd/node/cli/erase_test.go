@@ -17,8 +17,8 @@ import (
 
 	"writ/actors/entity"
 	"writ/cmd/node/node"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // customerKind keeps a text in its state, in a table, in an index, in its reply and in an event.

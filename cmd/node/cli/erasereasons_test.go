@@ -11,8 +11,8 @@ import (
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	sinkv1 "writ/proto/writ/sink/v1"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // At first, "bank" is a kind that stores a ledger as version 0.3.0 did. Then it becomes a sink.

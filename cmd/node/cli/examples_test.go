@@ -11,8 +11,8 @@ import (
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
-	v1 "writ/proto/writ/combined/v1"
 	"writ/test/helpers/virtual"
+	v1 "writ/test/proto/writ/combined/v1"
 )
 
 // exampleCluster starts with the example kinds, which its nodes omit after a restart.

@@ -14,8 +14,8 @@ import (
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // TestExplainWhatIsConfirmed covers that a transfer is explained to its end, over

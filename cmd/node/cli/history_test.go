@@ -20,8 +20,8 @@ import (
 	"writ/actors/worker"
 	"writ/cmd/node/nodetest"
 	appv1 "writ/proto/writ/app/v1"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // withoutCurrency returns a manifest whose messages lack the field currency, and whose kind lacks Told. The

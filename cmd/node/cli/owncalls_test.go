@@ -20,9 +20,9 @@ import (
 	"writ/actors/worker"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/certs"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // roleTable gives each role a token that has the role's name. The data is in the tenant acme, the operators in ops.

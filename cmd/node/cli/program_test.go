@@ -10,7 +10,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/tools/exitcode"
-	testingv1 "writ/proto/writ/testing/v1"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // run is Main without the process.

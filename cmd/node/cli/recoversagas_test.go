@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/sharding"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 const planDeadline = time.Minute

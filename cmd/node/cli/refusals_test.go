@@ -22,9 +22,9 @@ import (
 	"writ/cmd/node/node"
 	"writ/internal/tools/exitcode"
 	accountv1 "writ/proto/writ/account/v1"
-	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 const desks entity.Name[*testingv1.Sum] = "desk"

@@ -13,9 +13,9 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/persistence"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/sharding"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // chain returns kinds that pass an order's event to an invoice, a payment and a bank. The invoice has a short

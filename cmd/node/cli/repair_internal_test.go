@@ -23,9 +23,9 @@ import (
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
-	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // tillKinds returns the kind "till", with an index, a table, a journal, a read model and a private command.

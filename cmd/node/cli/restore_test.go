@@ -26,9 +26,9 @@ import (
 	"writ/internal/services/backup/restore"
 	"writ/persistence"
 	accountv1 "writ/proto/writ/account/v1"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/sharding"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 	"writ/test/servers"
 )
 

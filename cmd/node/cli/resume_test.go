@@ -14,8 +14,8 @@ import (
 	"writ/cmd/node/node"
 	"writ/internal/base/util/pause"
 	"writ/internal/tools/exitcode"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 func (o operated) try(args string, more ...string) result {

@@ -22,10 +22,10 @@ import (
 	"writ/internal/tools/exitcode"
 	"writ/internal/tools/explain"
 	accountv1 "writ/proto/writ/account/v1"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/sagashop"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // shopVendor is the receiver of the sink "vendor". It knows a call by its key, such as "charge/ID".

@@ -18,8 +18,8 @@ import (
 	"writ/cmd/node/node"
 	"writ/internal/tools/bulk"
 	"writ/internal/tools/exitcode"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 func lineOf(id, key string) string {

@@ -15,8 +15,8 @@ import (
 	"writ/actors/entity"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // planKind sets three timers at an Act. Its Renew is rejected while declined is set.

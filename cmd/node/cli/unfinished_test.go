@@ -14,7 +14,7 @@ import (
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	"writ/internal/tools/exitcode"
-	testingv1 "writ/proto/writ/testing/v1"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // TestUnfinishedReply checks that no subcommand takes a reply that timed out for a rejection.

@@ -12,9 +12,9 @@ import (
 	"writ/cmd/node/node"
 	"writ/internal/tools/adminclient"
 	recordv1 "writ/proto/writ/record/v1"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // sumMetric adds up a counter or a gauge over its labels and the nodes.

@@ -20,8 +20,8 @@ import (
 	"writ/cmd/node/node"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/sharding"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // TestBrokenStoresShow covers that what is broken in a node's directory, or on its

@@ -18,10 +18,10 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/cmd/node/node"
-	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 type memo = *testingv1.Told

@@ -18,9 +18,9 @@ import (
 	"writ/internal/base/util/wait"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
-	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // guarantee is what a node says.

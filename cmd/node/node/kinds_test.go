@@ -8,7 +8,7 @@ import (
 	"writ/actors/account"
 	"writ/actors/entity"
 	"writ/cmd/node/node"
-	testingv1 "writ/proto/writ/testing/v1"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // shortWindow is the window of kind "brief".

@@ -10,8 +10,8 @@ import (
 
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // The command line selects lanes by their status, so only the API can ask for a change that does not fit a lane.

@@ -12,8 +12,8 @@ import (
 
 	"writ/actors/entity"
 	"writ/cmd/node/node"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // A shard that is too large to be read in every round is not recounted after a start. Its replicas are compared all the

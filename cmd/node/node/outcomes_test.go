@@ -19,9 +19,9 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // dial is a plain gRPC connection, without the retries of package client.

@@ -11,8 +11,8 @@ import (
 	"writ/internal/base/problem"
 	"writ/internal/base/task"
 	"writ/internal/kinds/journal"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // Commands make the leader and its followers busy. The trimming of their journals does not.

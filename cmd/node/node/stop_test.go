@@ -3,9 +3,9 @@ package node_test
 import (
 	"testing"
 
-	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 func TestStopSucceedsWhileAHandlerHangs(t *testing.T) {

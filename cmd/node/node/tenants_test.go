@@ -21,10 +21,10 @@ import (
 	"writ/internal/base/platform/socket"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
-	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 const tenantTokens = `{

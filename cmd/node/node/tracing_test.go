@@ -23,9 +23,9 @@ import (
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
-	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // collector receives what nodes export: a real OTLP service in this process.

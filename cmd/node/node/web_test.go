@@ -16,9 +16,9 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/cmd/node/node"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // webCall is a request, and what its answer must have.

@@ -16,9 +16,9 @@ import (
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	"writ/connectors"
-	v1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/sagashop"
 	"writ/test/helpers/virtual"
+	v1 "writ/test/proto/writ/testing/v1"
 )
 
 // slowVendor takes five seconds for a call. The order's id can make it decline the charge, ask for it again in

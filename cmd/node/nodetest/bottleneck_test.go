@@ -16,9 +16,9 @@ import (
 	"writ/actors/entity"
 	"writ/actors/worker"
 	"writ/internal/base/problem"
-	v1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
+	v1 "writ/test/proto/writ/testing/v1"
 )
 
 // CPU time is free in virtual time, so these tests make one part of the shop slow. Each such part serves

@@ -10,8 +10,8 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/worker"
-	v1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/virtual"
+	v1 "writ/test/proto/writ/testing/v1"
 )
 
 const memo entity.Name[*v1.Told] = "memo"

@@ -14,10 +14,10 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"writ/actors/entity"
-	v1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
+	v1 "writ/test/proto/writ/testing/v1"
 )
 
 const errands entity.Name[*v1.Sum] = "errand"

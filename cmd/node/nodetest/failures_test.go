@@ -13,9 +13,9 @@ import (
 	"writ/actors/worker"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
-	v1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
+	v1 "writ/test/proto/writ/testing/v1"
 )
 
 func TestExplainShowsWhyCodeHasFailed(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/entitytest"
 	"writ/cmd/node/nodetest"
-	testingv1 "writ/proto/writ/testing/v1"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // A table, the details of a rejection and a former state outlive all nodes and their program.

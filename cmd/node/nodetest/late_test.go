@@ -18,9 +18,9 @@ import (
 	"writ/cmd/node/cli"
 	"writ/cmd/node/node"
 	"writ/internal/base/problem"
-	v1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
+	v1 "writ/test/proto/writ/testing/v1"
 )
 
 // writ runs a subcommand against n1, and returns its output.

@@ -15,8 +15,8 @@ import (
 	"writ/actors/entity"
 	"writ/actors/worker"
 	"writ/internal/base/problem"
-	v1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/virtual"
+	v1 "writ/test/proto/writ/testing/v1"
 )
 
 func TestABacklogKeepsItsOrderWithoutAWorker(t *testing.T) {

@@ -21,9 +21,9 @@ import (
 	"writ/internal/tools/explain"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 const gates entity.Name[*testingv1.Sum] = "gate"

@@ -24,9 +24,9 @@ import (
 	"writ/cmd/node/node"
 	"writ/internal/base/util/pause"
 	"writ/internal/tools/suite"
-	v1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
+	v1 "writ/test/proto/writ/testing/v1"
 )
 
 const purchase entity.Name[*v1.Told] = "purchase"

@@ -14,9 +14,9 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/worker"
-	v1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
+	v1 "writ/test/proto/writ/testing/v1"
 )
 
 const (

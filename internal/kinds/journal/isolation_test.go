@@ -11,8 +11,8 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/entitytest"
-	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 const notes entity.Table[*testingv1.Told] = "notes"

@@ -12,7 +12,7 @@ import (
 
 	"writ/internal/base/entityext"
 	"writ/internal/base/workerproto"
-	v1 "writ/proto/writ/conformance/v1"
+	v1 "writ/test/proto/writ/conformance/v1"
 )
 
 func named(name string) func(*Peer) { return func(p *Peer) { p.Name = name } }

@@ -13,8 +13,8 @@ import (
 
 	"writ/internal/base/util/unwanted"
 	"writ/internal/base/workerproto"
-	v1 "writ/proto/writ/conformance/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
+	v1 "writ/test/proto/writ/conformance/v1"
 )
 
 func withFunctions(p *Peer) { p.Functions = true }

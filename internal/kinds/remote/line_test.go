@@ -11,7 +11,7 @@ import (
 	"writ/internal/base/entityext"
 	"writ/internal/base/problem"
 	"writ/internal/base/workerproto"
-	v1 "writ/proto/writ/conformance/v1"
+	v1 "writ/test/proto/writ/conformance/v1"
 )
 
 // sleeping is a worker that takes Add.N nanoseconds for each task.

@@ -19,7 +19,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
 	"writ/internal/base/workerproto"
-	v1 "writ/proto/writ/conformance/v1"
+	v1 "writ/test/proto/writ/conformance/v1"
 )
 
 var boxType = BytesType((&v1.Box{}).ProtoReflect().Descriptor())

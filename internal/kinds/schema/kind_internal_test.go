@@ -13,7 +13,7 @@ import (
 	"writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
-	testingv1 "writ/proto/writ/testing/v1"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // wantChanges checks that the text of each change in got contains the corresponding string in want. A string

@@ -10,7 +10,7 @@ import (
 	"writ/actors/entity"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
-	v1 "writ/proto/writ/testing/v1"
+	v1 "writ/test/proto/writ/testing/v1"
 )
 
 func idleStep[I any](*entity.Context, *v1.Sum, I) (*entity.Next, error) { return nil, nil }

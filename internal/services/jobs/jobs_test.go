@@ -21,8 +21,8 @@ import (
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/exitcode"
 	nodev1 "writ/proto/writ/node/v1"
-	v1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/virtual"
+	v1 "writ/test/proto/writ/testing/v1"
 )
 
 const window = time.Minute

@@ -12,8 +12,8 @@ import (
 	"writ/cmd/node/cli"
 	"writ/internal/tools/exitcode"
 	nodev1 "writ/proto/writ/node/v1"
-	v1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/virtual"
+	v1 "writ/test/proto/writ/testing/v1"
 )
 
 const pay = "entities send --kind customer --command writ.testing.v1.Touch --name bonus "

@@ -11,8 +11,8 @@ import (
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	"writ/internal/tools/exitcode"
-	v1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/virtual"
+	v1 "writ/test/proto/writ/testing/v1"
 )
 
 func TestRemovalShowsItsProgress(t *testing.T) { virtual.Test(t, testRemovalShowsItsProgress) }

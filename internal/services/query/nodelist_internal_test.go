@@ -13,8 +13,8 @@ import (
 
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
-	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 func (s *splitting) writeIndexed(id, value string, padding int) {

@@ -21,9 +21,9 @@ import (
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
-	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 // splitting is a service over stores that the test splits. Its map stays that of the start, so

@@ -17,7 +17,7 @@ import (
 	"writ/internal/kinds/apps/manifest"
 	"writ/internal/kinds/schema"
 	nodev1 "writ/proto/writ/node/v1"
-	testingv1 "writ/proto/writ/testing/v1"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 func newState(active uint32) *nodev1.MetaState {

@@ -18,7 +18,7 @@ import (
 	"writ/cmd/node/cli"
 	"writ/examples/sagas/order"
 	ordersv1 "writ/examples/sagas/proto/orders/v1"
-	testingv1 "writ/proto/writ/testing/v1"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 func main() {

@@ -23,7 +23,7 @@ import (
 	"writ/actors/entity"
 	"writ/cmd/node/cli"
 	"writ/internal/base/util/pause"
-	v1 "writ/proto/writ/testing/v1"
+	v1 "writ/test/proto/writ/testing/v1"
 )
 
 const (

@@ -24,7 +24,7 @@ import (
 	"writ/internal/base/util/pause"
 	"writ/internal/tools/process"
 	nodev1 "writ/proto/writ/node/v1"
-	v1 "writ/proto/writ/testing/v1"
+	v1 "writ/test/proto/writ/testing/v1"
 )
 
 const (

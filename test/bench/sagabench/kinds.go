@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	v1 "writ/proto/writ/testing/v1"
+	v1 "writ/test/proto/writ/testing/v1"
 )
 
 const (

@@ -27,7 +27,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/worker"
 	"writ/cmd/node/cli"
-	v1 "writ/proto/writ/testing/v1"
+	v1 "writ/test/proto/writ/testing/v1"
 )
 
 const (

@@ -16,7 +16,7 @@ import (
 	"writ/actors/client"
 	"writ/internal/base/util/pause"
 	accountv1 "writ/proto/writ/account/v1"
-	testingv1 "writ/proto/writ/testing/v1"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 const (

@@ -20,7 +20,7 @@ import (
 	"writ/actors/worker"
 	"writ/cmd/node/cli"
 	accountv1 "writ/proto/writ/account/v1"
-	conformancev1 "writ/proto/writ/conformance/v1"
+	conformancev1 "writ/test/proto/writ/conformance/v1"
 )
 
 func main() {

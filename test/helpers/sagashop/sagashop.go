@@ -6,7 +6,7 @@ import (
 
 	"writ/actors/entity"
 	accountv1 "writ/proto/writ/account/v1"
-	v1 "writ/proto/writ/testing/v1"
+	v1 "writ/test/proto/writ/testing/v1"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/kinds/apps/manifest"
-	v1 "writ/proto/writ/combined/v1"
+	v1 "writ/test/proto/writ/combined/v1"
 )
 
 const valid = `{"app":"bank.v1","protos":{"bank.proto":"syntax = \"proto3\"; package bank.v1; import \"google/protobuf/any.proto\"; ` +

@@ -10,7 +10,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	testingv1 "writ/proto/writ/testing/v1"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 const (

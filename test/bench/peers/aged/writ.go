@@ -21,8 +21,8 @@ import (
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/process"
 	nodev1 "writ/proto/writ/node/v1"
-	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/bench/peers/metrics"
+	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
 const (

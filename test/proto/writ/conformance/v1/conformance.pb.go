@@ -1171,7 +1171,7 @@ const file_writ_conformance_v1_conformance_proto_rawDesc = "" +
 	"\x05label\x18\x01 \x01(\tR\x05label\x12\f\n" +
 	"\x01n\x18\x02 \x01(\x03R\x01n\"\x1c\n" +
 	"\bDelegate\x12\x10\n" +
-	"\x03box\x18\x01 \x01(\tR\x03boxB.Z,writ/proto/writ/conformance/v1;conformancev1b\x06proto3"
+	"\x03box\x18\x01 \x01(\tR\x03boxb\x06proto3"
 
 var (
 	file_writ_conformance_v1_conformance_proto_rawDescOnce sync.Once

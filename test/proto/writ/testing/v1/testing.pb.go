@@ -508,7 +508,7 @@ const file_writ_testing_v1_testing_proto_rawDesc = "" +
 	"\x04text\x18\x01 \x01(\tR\x04text\"R\n" +
 	"\x05Renew\x12\x12\n" +
 	"\x04plan\x18\x02 \x01(\tR\x04plan\x12/\n" +
-	"\aadd_ons\x18\x03 \x03(\v2\x16.writ.testing.v1.RenewR\x06addOnsJ\x04\b\x01\x10\x02B&Z$writ/proto/writ/testing/v1;testingv1b\x06proto3"
+	"\aadd_ons\x18\x03 \x03(\v2\x16.writ.testing.v1.RenewR\x06addOnsJ\x04\b\x01\x10\x02b\x06proto3"
 
 var (
 	file_writ_testing_v1_testing_proto_rawDescOnce sync.Once

@@ -122,7 +122,7 @@ const file_writ_combined_v1_app_proto_rawDesc = "" +
 	"\tAppRecord\x120\n" +
 	"\x06record\x18\x01 \x01(\v2\x18.writ.combined.v1.RecordR\x06record\"-\n" +
 	"\x05AppDo\x12$\n" +
-	"\x02do\x18\x01 \x01(\v2\x14.writ.combined.v1.DoR\x02doB(Z&writ/proto/writ/combined/v1;combinedv1b\x06proto3"
+	"\x02do\x18\x01 \x01(\v2\x14.writ.combined.v1.DoR\x02dob\x06proto3"
 
 var (
 	file_writ_combined_v1_app_proto_rawDescOnce sync.Once

@@ -1517,7 +1517,7 @@ const file_writ_combined_v1_combined_proto_rawDesc = "" +
 	"\fLastDueEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\a\n" +
-	"\x05StartB(Z&writ/proto/writ/combined/v1;combinedv1b\x06proto3"
+	"\x05Startb\x06proto3"
 
 var (
 	file_writ_combined_v1_combined_proto_rawDescOnce sync.Once
