@@ -95,13 +95,14 @@ func subcommandSection(leaf *kong.Node, uses map[string]int) string {
 	return s.String()
 }
 
-// flagsOf returns the flags of a subcommand and of its parents, without --help and --version.
+// flagsOf returns the flags of a subcommand and of its parents, without --help, --version and
+// hidden ones.
 func flagsOf(leaf *kong.Node) []*kong.Flag {
 	var flags []*kong.Flag
 	for node := leaf; node.Parent != nil; node = node.Parent {
 		flags = append(flags, node.Flags...)
 	}
-	return flags
+	return slices.DeleteFunc(flags, func(flag *kong.Flag) bool { return flag.Hidden })
 }
 
 func flagRow(flag *kong.Flag) string {
