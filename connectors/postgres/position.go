@@ -129,21 +129,20 @@ type position struct {
 	epoch uint64
 }
 
-// A position is stored as text in several parts, and these are their format strings. Writ 0.2.0 reads only
+// A position is stored as text in several parts, and these are their format strings. Writ 0.2.0 stored only
 // the first part, basicForm. That part is enough to resume reading, provided that rows were read in the order
 // of (txid, id).
 const (
 	basicForm    = "txid %d id %d table %d"
 	originForm   = " server %d database %d timeline %d started %d file %d highest %d/%d/%x latest %d/%d/%x"
 	snapshotForm = " done %s reading %s"
-	// This part of a stored position begins with extensionMark. Version 0.3.0 ignores this part, and
-	// drops it when it stores a position.
+	// This part of a stored position begins with extensionMark.
 	extensionMark = " routing "
 	extensionForm = "%x/%x wal %x epoch %d"
-	// Versions up to 0.10.0 ignore and drop this part.
+	// Positions that were stored up to version 0.10.0 lack this part.
 	newestMark = " newest "
 	newestForm = "%d/%d/%x/%x floor %x"
-	// Versions up to 0.11.0 ignore and drop this part.
+	// Positions that were stored up to version 0.11.0 lack this part.
 	evidenceMark = " evidence "
 )
 

@@ -244,7 +244,7 @@ func (c *Core) Receive(m Message) {
 		return
 	case c.isAheadOf(m.raft):
 		return
-	case m.Acknowledged() > c.log.last: // from a diverged follower of version 0.12.0; the library would panic
+	case m.Acknowledged() > c.log.last: // from a diverged follower; the library would panic
 		return
 	case (kind == pb.MsgPreVote || kind == pb.MsgVote) && m.raft.GetLogTerm() < c.emptied:
 		return

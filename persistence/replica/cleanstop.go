@@ -8,15 +8,14 @@ import (
 	"path/filepath"
 )
 
-// cleanMarksFile lists the shard files that were closed without an error. Version 0.9.0 removes it too when it starts, so
-// no mark outlives a rollback.
+// cleanMarksFile lists the shard files that were closed without an error.
 const cleanMarksFile = "scrubs.json"
 
 // closedFile describes a shard file at a clean stop. Its times are Unix nanoseconds.
 type closedFile struct {
 	Scrubbed int64 `json:"scrubbed"`
 	Modified int64 `json:"modified"`
-	// TrustCache says that the page cache holds nothing of a failed write. Version 0.9.0 does not set it, and may have
+	// TrustCache says that the page cache holds nothing of a failed write. An old mark lacks it, and its writer may have
 	// inherited such pages from an earlier process.
 	TrustCache bool `json:"trust_cache"`
 }

@@ -53,7 +53,7 @@ func (w *rollbackDetector) isRetired(peer Server) bool {
 	if slices.Contains(w.retired.incarnations, peer.Incarnation) || slices.Contains(w.host.removedAndEmpty(), peer.Incarnation) {
 		return true
 	}
-	// The list lacks what was replaced under version 0.12.0. But a registered incarnation that this process has talked
+	// The list lacks what was replaced before nodes kept it. But a registered incarnation that this process has talked
 	// to is no predecessor of the peer.
 	met, ok := w.cleared[peer.Node]
 	return ok && met.incarnation != peer.Incarnation && met.incarnation == w.host.metaState().GetNodes()[peer.Node].GetIncarnation()

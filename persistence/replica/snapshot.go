@@ -106,7 +106,7 @@ func (g *group) warnIfOutgrown(header transport.SnapshotHeader) {
 func (g *group) keepLogOn(ctx context.Context, voter Server, index uint64) {
 	for wait := time.Duration(0); pause.For(ctx, wait); wait = pinAfter / 3 {
 		if g.hasOutgrown(index) {
-			return // a voter of 0.7.0 would keep its log without a limit
+			return // the voter need not keep more than this replica does
 		}
 		_ = g.host.transport.Ask(ctx, transport.Offer{Shard: g.key.Shard, Epoch: g.key.Epoch, From: g.self, To: voter, KeepFrom: index}) // at worst, a second snapshot is needed
 	}

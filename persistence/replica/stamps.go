@@ -26,7 +26,7 @@ type peerStamp struct {
 	Incarnation string
 	Stamp       uint64
 	// Run is the first stamp of the process that wrote Stamp, or 0 if that is not known. It tells apart two copies
-	// that have run at the same time. Version 0.12.0 drops it.
+	// that have run at the same time.
 	Run uint64 `json:",omitempty"`
 }
 
@@ -67,7 +67,7 @@ func (t timeline) ranBeside(s peerStamp) bool {
 	return !t.lacks(s) && run != 0 && s.Run != 0 && run != s.Run
 }
 
-// claim is what a node tells a peer about its directory, along with the stamps. Version 0.12.0 sends none.
+// claim is what a node tells a peer about its directory, along with the stamps.
 type claim struct {
 	timeline
 	// process is random, and never 0.

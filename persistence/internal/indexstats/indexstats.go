@@ -1,5 +1,5 @@
 // Package indexstats counts a shard's entities by tenant and kind, and how many of them each secondary index
-// covers. The counts can be derived from the state bucket, so they are not part of the state hash. From format 4 on, a
+// covers. The counts can be derived from the state bucket, so they are not part of the state hash. A
 // shard file stores them, and a full check of the file recomputes them.
 package indexstats
 

@@ -6,8 +6,7 @@ import (
 	"sync/atomic"
 )
 
-// A keepalive is one byte from a connection's receiver. This is a wire format. Before version 0.12.0, a receiver always
-// sends keepaliveBusy, and a sender ignores the value.
+// A keepalive is one byte from a connection's receiver. This is a wire format.
 const (
 	keepaliveBusy    byte = 0
 	keepaliveStarved byte = 1 // the receiver has waited in vain since the last keepalive
