@@ -12,7 +12,7 @@ import (
 
 // changedRequests reports the requests to sinks whose bodies change if the version, whose kinds the registry has, replaces
 // an earlier one. A receiver may take a zero that it did not get before as an order to clear its field.
-func (v *Version) changedRequests(was *Version, registry *entity.Registry) []schema.Change {
+func (v *Version) changedRequests(was *Version, registry *entity.Registry, history *schema.History) []schema.Change {
 	full := v.Manifest.GetFullRequests()
 	if full == was.Manifest.GetFullRequests() {
 		return nil
@@ -23,7 +23,7 @@ func (v *Version) changedRequests(was *Version, registry *entity.Registry) []sch
 		return isFunction || !slices.ContainsFunc(was.Kind(kind).GetSinks(), same)
 	})
 	for _, to := range v.Manifest.GetEmitsTo() {
-		if registry.Kind(to) == nil && slices.Contains(was.Manifest.GetEmitsTo(), to) {
+		if kind, _ := history.Kind(to); kind == nil && registry.Kind(to) == nil && slices.Contains(was.Manifest.GetEmitsTo(), to) {
 			changes = append(changes, schema.Change{Subject: "app " + v.Name, Text: "if " + to + " in its emits_to is a sink, new requests to it include their zeros and empty texts"})
 		}
 	}
