@@ -134,7 +134,8 @@ func TestReference(t *testing.T) {
 		for _, name := range metricName.FindAllString(string(text), -1) {
 			prefix, wildcard := strings.CutSuffix(name, "*")
 			matches := func(known string) bool { return known == name || wildcard && strings.HasPrefix(known, prefix) }
-			other := len(name) == len("writ_n1") || name == "writ_runtime" // a volume of Compose, or the Python wheel
+			// These are a volume of Compose, the Python wheel, and a metric of the version that an upgrade starts from.
+			other := len(name) == len("writ_n1") || name == "writ_runtime" || name == "writ_store_outdated" && strings.HasSuffix(path, "upgrade.md")
 			if !other && !slices.ContainsFunc(names, matches) {
 				t.Errorf("%s names %s, which is no metric", path, name)
 			}
