@@ -38,7 +38,7 @@ func TestWindowsOfKindsAreIndependent(t *testing.T) {
 		pause(time.Minute)
 		wantReason(t, w.addIssued(order, "k", issued), entity.Expired)
 		wantReason(t, w.addIssued(ledger, "delayed", issued), "")
-		wantReason(t, w.addIssued(ledger, "ahead", time.Now().Add(time.Hour)), "")
+		wantReason(t, w.addIssued(ledger, "ahead", time.Now().Add(50*time.Second)), "")
 		wantReason(t, w.addIssued(order, "ahead", time.Now().Add(time.Second)), entity.Invalid)
 	})
 }
