@@ -142,7 +142,7 @@ linters:
         bbolt-in-persistence:
           list-mode: lax
           # A test of cmd/node/node corrupts files on purpose.
-          files: [$all, "!**/persistence/*.go", "!**/persistence/internal/**", "!**/cmd/node/node/*_test.go"]
+          files: [$all, "!**/persistence/*.go", "!**/persistence/internal/**", "!**/persistence/persistencetest/*.go", "!**/cmd/node/node/*_test.go"]
           deny: [{pkg: go.etcd.io/bbolt, desc: only persistence}]
         memberlist-in-membership:
           list-mode: lax
@@ -257,7 +257,7 @@ linters:
       # These names of actors/entity are deprecated for applications only.
       - {linters: [staticcheck], text: "SA1019: .*Only Writ's runtime uses this"}
       # The formats of shard files and of backups' keys prescribe these.
-      - {path: '^persistence/internal/', linters: [staticcheck], text: 'SA1019: .*s2\.Encode'}
+      - {path: '^persistence/(internal|persistencetest)/', linters: [staticcheck], text: 'SA1019: .*s2\.Encode'}
       - {path: '^internal/services/backup/', linters: [staticcheck], text: 'SA1019: .*X25519'}
       # If the terminal is closed, there is nowhere to report the error.
       - {path: '^(cmd|internal/tools/bulk)/', linters: [errcheck], source: 'fmt\.Fprint'}

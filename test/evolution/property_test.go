@@ -14,9 +14,7 @@ import (
 	"testing"
 )
 
-var (
-	seedFlag = flag.Uint64("seed", 1, "the seed of the generated apps; 0 draws one")
-)
+var seedFlag = flag.Uint64("seed", 1, "the seed of the generated apps; 0 draws one")
 
 // perKind is the number of fields in a kind, which can have that many indexes.
 const perKind = 16

@@ -75,7 +75,7 @@ func (c *Change) refuseIf(refused bool) {
 }
 
 // state sets what has changed.
-func (c *Change) state(format string, args ...any) *Change { return c.set(&c.fact, format, args...) }
+func (c *Change) state(format string, args ...any) { c.set(&c.fact, format, args...) }
 
 // so sets the consequence.
 func (c *Change) so(format string, args ...any) *Change {
