@@ -179,7 +179,7 @@ compat: tools-generate ## Fail if a proto has changed incompatibly since the las
 	@git cat-file -e '$(RELEASE)^{commit}' || { echo 'this clone lacks the last release: run "git fetch --unshallow"'; exit 1; }
 	@release=$$(mktemp -d); trap 'rm -rf "$$release"' EXIT; \
 	git archive $(RELEASE) | tar -x -C "$$release"; \
-	bin/buf breaking --against "$$release" --path proto/writ/v1 --config '{"version": "v2", "modules": [{"path": "proto"}], "breaking": {"use": ["WIRE_JSON"]}}'; \
+	bin/buf breaking --against "$$release" --config '{"version": "v2", "modules": [{"path": "proto", "includes": ["proto/writ/v1", "proto/google"]}], "breaking": {"use": ["WIRE_JSON"]}}'; \
 	bin/buf breaking --against "$$release"
 
 .PHONY: test-release

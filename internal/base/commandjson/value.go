@@ -138,17 +138,16 @@ func (r reader) value() (v Value, err error) {
 		return v, err
 	}
 	v.Raw = r.text[int(r.InputOffset())-len(raw) : r.InputOffset()]
-	switch raw.Kind() {
-	case '"':
+	switch kind := raw.Kind(); {
+	case kind == '"':
 		var buffer [64]byte
 		text, err := jsontext.AppendUnquote(buffer[:0], raw)
 		v.Sort, v.Text = Text, string(text)
 		return v, err
-	case '0':
+	case kind == '0':
 		v.Sort, v.Text = Number, string(raw)
-	case 't', 'f':
+	case kind != 'n':
 		v.Sort = Bool
-	default:
 	}
 	return v, nil
 }

@@ -92,8 +92,7 @@ func firstEvent(ctx context.Context, admin nodev1.AdminServiceClient, l Lane) (*
 	return event, nil
 }
 
-// GiveUp stops the call's attempts, and waits briefly until its lane has acted on that. The cluster must have passed
-// [RequireCallControl].
+// GiveUp stops the call's attempts, and waits briefly until its lane has acted on that.
 func (c *OpenCall) GiveUp(ctx context.Context, admin nodev1.AdminServiceClient, dryRun bool) (*nodev1.SettleCallResponse, error) {
 	if c.event.GetDirect().GetStarted() != nil && !dryRun {
 		if err := c.keepInLane(ctx, admin); err != nil {
