@@ -100,9 +100,9 @@ func TestMalformedCommandIsNoReplay(t *testing.T) {
 				`"command": {"@type": "writ.account.v1.Deposit", "currency": "EUR", ` + fields + "}}\n")
 		}
 		r.writ("submit --file "+file(`"amount_minor": 500`), "exit 0", "executed 1")
-		r.writ("submit --file "+file(`"amount_minor": 700, "note": "February"`), "exit 1", `unknown field "note"`)
-		r.writ("submit --check --file "+file(`"amount_minor": "7.00"`), "exit 1", "whole number")
-		r.writ(`submit --kind account --id a --key wage --command Deposit --data {"note":"February"}`, "exit 1", `unknown field "note"`)
+		r.writ("submit --file "+file(`"amount_minor": 700, "note": "February"`), "exit 4", `unknown field "note"`)
+		r.writ("submit --check --file "+file(`"amount_minor": "7.00"`), "exit 4", "whole number")
+		r.writ(`submit --kind account --id a --key wage --command Deposit --data {"note":"February"}`, "exit 4", `unknown field "note"`)
 		r.writ("submit --file "+file(`"amount_minor": 500`), "exit 0", "replayed 1")
 	})
 }

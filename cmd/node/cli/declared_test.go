@@ -171,7 +171,7 @@ func TestDeclaredSinksAndSources(t *testing.T) {
 	// A deploy changes the declarations.
 	wider := strings.Replace(bankSettings, "402", "402, 422", 1)
 	check(bankSettings, refundRoute).says(t, 0, "0 breaking changes, 0 warnings")
-	check(wider, strings.Replace(refundRoute, "/customer", "/user", 1)).says(t, 0, "changes http.declined", "changes routes.refunded", "is executed again")
+	check(wider, strings.Replace(refundRoute, "/customer", "/user", 1)).says(t, 1, "changes http.declined", "changes routes.refunded", "is executed again")
 	check(strings.Replace(bankSettings, `"declined"`, `"key_header": "Key", "declined"`, 1), refundRoute).says(t, 0, "changes http.key_header", "is not repeated")
 	check("", "").says(t, 1, `BREAKS  sink bank`, `"key_window" is missing`, "BREAKS  source hooks")
 	check(`{"http": {"decline": [402]}}`, refundRoute).says(t, 1, "would not start", `"decline" is not a known field`)

@@ -99,7 +99,7 @@ func testDataOutlivesItsSchema(t *testing.T) {
 		t.Helper()
 		for _, row := range [][4]string{
 			{"k", "Order", euros, `200 {"executed":"yes","replayed":true,"reply":{"amount_minor":"5"`},
-			{"k", "Order", `{"amount_minor":5,"former_name":"EUR"}`, `200 {"executed":"yes","replayed":true`},
+			{"k", "Order", `{"amount_minor":5,"former_name":"EUR"}`, `200 {"executed":"yes","replayed":true,"not_compared":true`},
 			{"k", "Told", `{"text":"hi"}`, `200 {"executed":"yes","replayed":true,"reply":{"text":"hi"}`},
 			{"k", "Order", `{"amount_minor":6,"currency":"EUR"}`, "which took effect"},
 			{"k", "Order", `{"amount_minor":5}`, "which took effect"},
@@ -116,10 +116,10 @@ func testDataOutlivesItsSchema(t *testing.T) {
 			t.Errorf("%s, over gRPC: %v, %v", when, out, err)
 		}
 		expectOutput(t, submit("a", "k", "writ.testing.v1.Told", `{"text":"hi"}`), 0, "replayed")
-		expectOutput(t, submit("a", "k", "writ.testing.v1.Order", `{"former_name":"EUR"}`), 0, "replayed")
+		expectOutput(t, submit("a", "k", "writ.testing.v1.Order", `{"former_name":"EUR"}`), 0, "replayed", "not compared")
 		expectOutput(t, submit("a", "new", "writ.testing.v1.Order", `{"former_name":"EUR"}`), 4, "former_name")
 		const line = `{"kind":"purse","id":"a","key":"%s","command":{"@type":"writ.testing.v1.Order","former_name":"EUR"}}`
-		expectOutput(t, writ(t, "submit", issuedNow(), "--file", file("again", fmt.Sprintf(line, "k"))), 0, "replayed 1")
+		expectOutput(t, writ(t, "submit", issuedNow(), "--file", file("again", fmt.Sprintf(line, "k"))), 0, "replayed 1", "1 replay could not be compared")
 		expectOutput(t, writ(t, "submit", issuedNow(), "--file", file("new", fmt.Sprintf(line, "new"))), 4, "nothing was sent")
 	}
 	expectOutput(t, writ(t, "deploy", "--file", withoutCurrency(t, app), "--min-workers", "0", "--wait", "1m"), 0, "is at version")

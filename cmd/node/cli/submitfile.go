@@ -76,7 +76,7 @@ func (c *submitCommand) runFile(ctx context.Context, std streams, cluster *admin
 		_, printErr = fmt.Fprintf(std.out, "executed %d, replayed %d, rejected %d, failed %d, retries %d, %.1f s\n",
 			sum.Executed, sum.Replayed, sum.Rejected, sum.Failed, sum.Retries, sum.Seconds)
 		if sum.NotCompared > 0 {
-			fmt.Fprintf(std.out, "the payloads of %s were not compared with the first ones, because the command's schema has changed\n", count(sum.NotCompared, "replay"))
+			fmt.Fprintf(std.out, "%s could not be compared with the first payloads, because the command's schema has changed\n", count(sum.NotCompared, "replay"))
 		}
 	case err == nil && sum.Checked > 0:
 		_, printErr = fmt.Fprintf(std.out, "%s checked, the file is well-formed; nothing was sent\n%v\n", count(sum.Checked, "command"), sum.Forecast)

@@ -112,7 +112,7 @@ func testDeployChecksSources(t *testing.T) {
 	c.want(deployNow, routeApp("wallet", days, route), 0, noFindings)
 	c.want(deployNow, routeApp("refund", "", route), 0, noFindings)
 	c.want("sources set -f", `{"hooks": {"webhook": {"secret": "secret:hooks"}}}`, 0)
-	c.want(previewDeploy, routeApp("wallet", days, `{"id": "/id", "idempotency_key": "/payment"}`), 0, "warning source hooks", "executed again")
+	c.want(previewDeploy, routeApp("wallet", days, `{"id": "/id", "idempotency_key": "/payment"}`), 1, "BREAKS  source hooks", "executed again")
 	c.want(deployNow, routeApp("wallet", `{"webhook": {"retry_horizon": "9d"}}`, route), 1, "BREAKS  source hooks", "writ contract set")
 	c.want("apps remove wallet.v1 --yes", "", 1, "BREAKS  source hooks: it is used by app refund.v1", "webhook.retry_horizon")
 
@@ -132,7 +132,7 @@ func testDeployChecksOtherApps(t *testing.T) {
 	c := startTeams(t)
 	c.want(previewDeploy, orders, 0, "deploy or define the receiver first")
 	c.want(deployNow, stock, 0, noFindings)
-	c.want(previewDeploy, edit(orders, "cents = 1", "fee = 1"), 0, "field 1 (fee) of c.Line, which app stock.v1 defines differently")
+	c.want(previewDeploy, edit(orders, "cents = 1", "fee = 1"), 1, "field 1 (fee) of c.Line, which app stock.v1 defines differently")
 	c.want(deployNow, orders, 0, noFindings)
 	c.want("check", "", 0, noFindings)
 	for manifest, text := range map[string]string{

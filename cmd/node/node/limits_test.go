@@ -34,7 +34,7 @@ func TestParseLimits(t *testing.T) {
 		`{"entities": {"Rows": 3, "Name": 9, "Rows": 4}}`: "duplicate object member name, line 1",
 		"```json\n{}\n```":                                "invalid character '`'",
 		"// ours\n{}":                                     "invalid character '/'",
-		`{"entities": {"Rows": NaN}}`:                     "are no numbers",
+		`{"entities": {"Rows": NaN}}`:                     "invalid character 'N'",
 		`{"entities": 30}`:                                "entities must be",
 		`{"entities": {}} {"gateway":{}}`:                 "something follows",
 	} {

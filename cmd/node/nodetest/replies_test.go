@@ -114,7 +114,7 @@ func testPendingKeyAcrossAFailover(t *testing.T) {
 
 	see("GET", "/v1/gate/g/Order/outcome", "k", "", "200 ", `"state":"IN_FLIGHT"`, `"executed":"unknown"`)
 	see("POST", "/v1/gate/g/Order", "k", `{"amount_minor": 1}`, "422 ")
-	see("POST", "/v1/gate/g/Order", "short", `{"amount_minor": 1}`, "402 ", entity.ReplyTimeout, `"executed":"unknown"`)
+	see("POST", "/v1/gate/g/Order", "short", `{"amount_minor": 1}`, "410 ", entity.ReplyTimeout, `"executed":"unknown"`)
 	see("GET", "/metrics", "", "", "writ_replies_pending 1\n", `writ_replies_completed_total{by="deadline"} 1`)
 	awaitIdle := func(want int) {
 		t.Helper()

@@ -17,11 +17,12 @@ import (
 // runtime may give it to several callers.
 func copyAnswer(answer *writv1.SubmitResponse, tag uint64) *writv1.SubmitResponse {
 	own := &writv1.SubmitResponse{
-		Reply:      answer.GetReply(),
-		Replayed:   answer.GetReplayed(),
-		AcceptedAt: answer.GetAcceptedAt(),
-		Version:    answer.GetVersion(),
-		Tag:        tag,
+		Reply:       answer.GetReply(),
+		Replayed:    answer.GetReplayed(),
+		NotCompared: answer.GetNotCompared(),
+		AcceptedAt:  answer.GetAcceptedAt(),
+		Version:     answer.GetVersion(),
+		Tag:         tag,
 	}
 	if answer.GetRejection() != nil {
 		own.Rejection = grpcerr.Rejection(answer)

@@ -84,7 +84,7 @@ func (t Types) FindMessageByURL(url string) (protoreflect.MessageType, error) {
 // executed it. The result can only be replayed. If no version has its fields, it is [Unreadable].
 func (t Types) Retry(name string, fields *commandjson.Value) *anypb.Any {
 	command, err := commandjson.Command(t, name, fields)
-	if _, omits := errors.AsType[*commandjson.OmittedError](err); (err == nil || omits) && command != nil && !t.executable(command) {
+	if _, omits := errors.AsType[*commandjson.OmittedError](err); (err == nil || omits) && command != nil && !t.losesFault(name, fields, command) {
 		return command
 	}
 	if name == "" {
@@ -93,9 +93,12 @@ func (t Types) Retry(name string, fields *commandjson.Value) *anypb.Any {
 	return Unreadable(name)
 }
 
-// executable reports whether a command's encoding has lost what the current version refuses in its JSON, such as an
-// omitted field, or a removed one with its zero value.
-func (t Types) executable(command *anypb.Any) bool {
+// losesFault reports whether a command's encoding lacks what the current version refuses in its JSON, such as an omitted
+// field, or a removed one with its zero value. A node would execute it.
+func (t Types) losesFault(name string, fields *commandjson.Value, command *anypb.Any) bool {
+	if _, err := commandjson.Command(t.Types, name, fields); err == nil {
+		return false
+	}
 	m, err := anypb.UnmarshalNew(command, proto.UnmarshalOptions{Resolver: t.Types})
 	if err != nil {
 		return false

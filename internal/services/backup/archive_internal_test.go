@@ -137,7 +137,9 @@ func TestKeyFiles(t *testing.T) {
 	t.Parallel()
 	first, _ := age.GenerateX25519Identity()
 	second, _ := age.GenerateX25519Identity()
-	k, err := parseKeys(fmt.Sprintf("\ufeff# new\r\n %s \r\n\r\n%s", first.Recipient(), second))
+	path := filepath.Join(t.TempDir(), "keys")
+	must(t, os.WriteFile(path, fmt.Appendf(nil, "\ufeff# new\r\n %s \r\n\r\n%s", first.Recipient(), second), 0o600))
+	k, err := readKeys(path)
 	must(t, err)
 	if k.public != first.Recipient().String() || k.secret[second.Recipient().String()] == nil {
 		t.Errorf("read as %v", k)
