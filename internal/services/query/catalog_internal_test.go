@@ -73,7 +73,8 @@ func TestLifeOfAnIndex(t *testing.T) {
 			Entity:    &recordv1.Ref{Tenant: "t", Kind: "memo", Id: "a"},
 			Mutations: []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: &recordv1.Payload{Type: "writ.testing.v1.Act", Data: old}}},
 		}}}, must)
-		leadership.format.Store(format.Max)
+		leadership.format.Store(format.Max) // like a new leader's first entry, the next one raises the shard's format
+		leadership.Propose(&recordv1.Record{Body: &recordv1.Record_Checkpoint{Checkpoint: &recordv1.Checkpoint{}}}, must)
 		var deployed atomic.Value
 		deploy := func(index string, upgrade bool) *Service {
 			k := entity.NewKind[*testingv1.Told]("memo")

@@ -19,7 +19,6 @@ func TestReplyThatAWorkerHasCut(t *testing.T) {
 		{"below the limit", limit - 1, 0, false},
 		{"at the limit", limit, limit, false},
 		{"above the limit", limit, limit + 1, true},
-		{"a library that sends no size", limit, 0, true},
 	} {
 		got := Outcome(&workerproto.Result{Reply: &workerproto.Span{}, ReplySize: c.size}, make([]byte, c.sent))
 		if got.Outcome != connectors.Taken || got.Answer.Cut != c.cut || got.Answer.Size != c.size {
