@@ -123,7 +123,9 @@ func (c *cluster) get(name, token, path string) answer {
 	c.tb.Helper()
 	req, err := http.NewRequestWithContext(c.tb.Context(), http.MethodGet, c.Credentials.URL(c.Addresses(name).HTTP+path), nil)
 	noError(c.tb, err)
-	req.Header.Set("Authorization", "Bearer "+token)
+	if token != "" {
+		req.Header.Set("Authorization", "Bearer "+token)
+	}
 	req.Header.Set("Writ-Console", "1")
 	res, err := c.Credentials.Transport().RoundTrip(req)
 	noError(c.tb, err)
