@@ -1,12 +1,16 @@
 package source
 
 import (
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"writ/actors/entity"
 	"writ/connectors"
+	"writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 )
@@ -33,4 +37,30 @@ func TestReaderIsToldOfARestore(t *testing.T) {
 			t.Errorf("%s: epoch %d, want %d", name, got, tt.want)
 		}
 	}
+}
+
+func TestUpgradeReachesARunningSource(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b := newBench(t)
+		s := b.sources()
+		sources := s.cfg.Meta().GetSources()
+		sources["in"].Paused = true // so that it needs no broker
+		var state atomic.Pointer[nodev1.MetaState]
+		s.cfg.Meta, s.cfg.Leads = state.Load, func(entity.Ref) bool { return true }
+		state.Store(&nodev1.MetaState{ActiveFormat: format.KeptProblems - 1, Sources: sources})
+		go s.Run(t.Context())
+
+		<-time.After(time.Minute)
+		synctest.Wait()
+		if got := b.state.GetRetention(); got == nil || got.GetKeepsOpen() {
+			t.Fatalf("before the upgrade, the retention is %v", got)
+		}
+		state.Store(&nodev1.MetaState{ActiveFormat: format.KeptProblems, Sources: sources})
+		<-time.After(time.Minute)
+		synctest.Wait()
+		if got := b.state.GetRetention(); !got.GetKeepsOpen() {
+			t.Errorf("after the upgrade, open problems still expire: %v", got)
+		}
+	})
 }
