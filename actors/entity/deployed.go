@@ -1,6 +1,7 @@
 package entity
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -67,7 +68,7 @@ func (p portable) Define(from entityext.Deployed[handlerFunc]) {
 	for _, s := range kind.GetSchedules() {
 		t := Timer{
 			Command: from.Message(s.GetCommand()).New().Interface(), Cron: s.GetCron(), Zone: s.GetZone(),
-			Every: s.GetEvery().AsDuration(), After: s.GetAfter().AsDuration(), CatchUp: CatchUpOnce + CatchUp(s.GetCatchUp()),
+			Every: s.GetEvery().AsDuration(), After: s.GetAfter().AsDuration(), CatchUp: cmp.Or(CatchUp(s.GetCatchUp()), CatchUpOnce),
 		}
 		if s.GetAt() != nil {
 			t.At = s.GetAt().AsTime()
@@ -183,7 +184,10 @@ func (p portable) Describe() (*appv1.Kind, error) {
 		errs = append(errs, err)
 		schedule := &appv1.Schedule{
 			Name: strings.TrimPrefix(s.Name, SchedulePrefix), Id: s.Entity.ID, Tenants: []string{s.Entity.Tenant}, Command: string(proto.MessageName(t.Command)), Data: data,
-			Cron: t.Cron, Zone: t.Zone, Every: optionalDuration(t.Every), After: optionalDuration(t.After), CatchUp: appv1.Schedule_CatchUp(t.CatchUp - CatchUpOnce),
+			Cron: t.Cron, Zone: t.Zone, Every: optionalDuration(t.Every), After: optionalDuration(t.After),
+		}
+		if t.CatchUp != CatchUpOnce { // a manifest has 0 for that
+			schedule.CatchUp = appv1.Schedule_CatchUp(t.CatchUp)
 		}
 		if !t.At.IsZero() {
 			schedule.At = timestamppb.New(t.At)

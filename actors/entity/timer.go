@@ -52,18 +52,18 @@ type Timer struct {
 type CatchUp int
 
 const (
-	// CatchUpOnce fires once for all missed occurrences.
-	CatchUpOnce CatchUp = iota + 1
 	// CatchUpSkip skips occurrences that are more than one period old.
-	CatchUpSkip
+	CatchUpSkip CatchUp = iota + 1
 	// CatchUpAll fires for every missed occurrence.
 	CatchUpAll
+	// CatchUpOnce fires once for all missed occurrences.
+	CatchUpOnce
 )
 
 // checkCatchUp returns an error if a repeating timer does not say what becomes of missed occurrences. No default is safe:
 // one choice drops bills, and another multiplies polls.
 func (t *Timer) checkCatchUp() error {
-	if repeats := t.Every != 0 || t.Cron != "" || t.Months != 0; repeats && (t.CatchUp < CatchUpOnce || t.CatchUp > CatchUpAll) {
+	if repeats := t.Every != 0 || t.Cron != "" || t.Months != 0; repeats && (t.CatchUp < CatchUpSkip || t.CatchUp > CatchUpOnce) {
 		return errors.New("it repeats, so set its CatchUp: CatchUpAll fires for each occurrence that was missed, CatchUpOnce once for all of them, and CatchUpSkip only for the latest")
 	}
 	return nil

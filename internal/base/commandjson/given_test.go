@@ -16,7 +16,7 @@ import (
 	"writ/internal/kinds/apps/manifest"
 )
 
-const tradeSource = `syntax = "proto3"; package t; import "writ/schema/v1/options.proto";
+const tradeSource = `syntax = "proto3"; package t; import "writ/schema/v1/options.proto"; import "google/protobuf/duration.proto";
 enum Side { BUY = 0; SELL = 1; }
 enum Venue { VENUE_UNSPECIFIED = 0; LONDON = 1; }
 message Leg { int32 lots = 1 [(writ.schema.v1.field).given = true]; Leg next = 2; }
@@ -104,6 +104,26 @@ func TestZerosAreThoseOfTheEmitter(t *testing.T) {
 	}
 	if got := strings.Join(zeros, " "); got != "1 2 5.1 6" {
 		t.Errorf("the paths are %s", got)
+	}
+}
+
+func TestZerosHaveTwoSpellings(t *testing.T) {
+	of := trade(t, `google.protobuf.Duration trial = 11 [(writ.schema.v1.field) = {default_if_unset: true, given: true}];`)
+	read := func(text string) proto.Message {
+		m := of.New().Interface()
+		if err := protojson.Unmarshal([]byte(text), m); err != nil {
+			t.Fatal(err)
+		}
+		return m
+	}
+	written, omitted, other := read(`{"price": "0", "trial": "0s"}`), read(`{}`), read(`{"price": "0.0", "trial": "1s"}`)
+	if !proto.Equal(fieldtype.Respelled(omitted, true), written) || !proto.Equal(fieldtype.Respelled(written, false), omitted) ||
+		!proto.Equal(fieldtype.Respelled(other, false), other) {
+		t.Error("the spellings differ")
+	}
+	body, err := commandjson.Marshal(protojson.MarshalOptions{}, fieldtype.WithZeros(omitted, fieldtype.Zeros(omitted, fieldtype.HasZero)))
+	if !strings.Contains(string(body), `"0s"`) {
+		t.Errorf("a request is sent as %s (%v)", body, err)
 	}
 }
 

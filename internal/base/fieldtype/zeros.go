@@ -16,7 +16,7 @@ import (
 // message or a union, nor where an empty text or an enum's UNSPECIFIED stands for no value.
 func HasZero(f protoreflect.FieldDescriptor) bool {
 	switch t := Of(f); {
-	case f.Cardinality() == protoreflect.Repeated:
+	case f.Cardinality() == protoreflect.Repeated, isPlainDuration(f):
 		return true
 	case TellsUnset(f), f.Message() != nil:
 		return false
@@ -25,6 +25,36 @@ func HasZero(f protoreflect.FieldDescriptor) bool {
 	default:
 		return !t.IsText() || t.GetDefault() != "" || t.Member("") != nil
 	}
+}
+
+// isPlainDuration reports whether a field is a duration that the libraries treat like a number.
+func isPlainDuration(f protoreflect.FieldDescriptor) bool {
+	return f.Message() != nil && f.Message().FullName() == "google.protobuf.Duration" && Of(f).GetDefaultIfUnset()
+}
+
+// Respelled returns a copy of a command in which the zeros of the fields that JSON must give are all written out, or all
+// left out. JSON has such a zero as "0" or "0s", and a typed client's encoding of the same command has nothing.
+func Respelled(command proto.Message, written bool) proto.Message {
+	var visit func(protoreflect.Message)
+	visit = func(m protoreflect.Message) {
+		for _, f := range fieldsOf(m.Descriptor()) {
+			d, set := f.desc, m.Has(f.desc)
+			switch isText := f.IsText() && f.GetDefault() != ""; {
+			case set && hasOwnMessages(d):
+				eachMessage(d, m.Get(d), visit)
+			case !f.GetGiven(), !isText && !isPlainDuration(d), set == written:
+			case written && isText:
+				m.Set(d, protoreflect.ValueOfString(f.GetDefault()))
+			case written:
+				m.Mutable(d)
+			case isText && m.Get(d).String() == f.GetDefault(), !isText && proto.Size(m.Get(d).Message().Interface()) == 0:
+				m.Clear(d)
+			}
+		}
+	}
+	command = proto.Clone(command)
+	visit(command.ProtoReflect())
+	return command
 }
 
 // IsEnum reports whether a field is an enum, stored as a number or as a string.

@@ -372,7 +372,7 @@ type Timer struct {
 }
 
 // CatchUps returns the wire names of the entity.CatchUp constants, indexed by their values.
-func CatchUps() []string { return []string{"", "once", "skip", "all"} }
+func CatchUps() []string { return []string{"", "skip", "all", "once"} }
 
 // JournalChange appends to a journal, or clears it if Event is nil.
 type JournalChange struct {
