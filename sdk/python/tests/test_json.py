@@ -1,9 +1,11 @@
 """Tests JSON fields and validators without pydantic."""
 
 import html
+import itertools
 import json
 import unittest
 import warnings
+from collections.abc import Callable
 from dataclasses import dataclass, field, make_dataclass
 from datetime import date, timedelta
 from typing import Annotated, Any
@@ -196,6 +198,22 @@ class Validators(unittest.TestCase):
         app, put, cls = offers()
         for sent in unchecked(cls, percent=900, title="R&D"), cls(title="R&D"):
             self.assertRaisesRegex(writ.NotExecutedError, "INVALID.* title gets", World(app).call, put, "a", sent)
+
+    def test_a_list_that_passes_through_a_set_is_accepted_in_any_order(self) -> None:
+        def apply(hint: object, correct: Callable[[Any], object], value: object) -> Any:
+            namespace = {"__post_init__": lambda self: setattr(self, "v", correct(self.v))}
+            cls = make_dataclass("Tags", [("v", hint)], namespace=namespace)
+            return validated(cls, writ.marshal(unchecked(cls, v=value))).v
+
+        numbers, lists = Annotated[list[int], 1], Annotated[dict[str, list[int]], 1, writ.AsJson]
+        unstable = 0
+        for sent in map(list, itertools.product(range(0, 32, 4), repeat=3)):  # their hashes collide
+            unstable += list(set(sent)) != list(set(list(set(sent))))
+            self.assertCountEqual(apply(numbers, lambda v: list(set(v)), sent), set(sent))
+            self.assertCountEqual(apply(lists, lambda v: {"k": list(set(v["k"]))}, {"k": sent})["k"], set(sent))
+        self.assertGreater(unstable, 0)
+        for correct in lambda v: v[::-1], lambda v: v[1:], lambda v: [n + 1 for n in set(v)]:
+            self.assertRaises(writ.Invalid, apply, numbers, correct, [1, 2, 3])
 
     def test_a_running_command_is_never_refused(self) -> None:
         cls = offers()[2]

@@ -2,7 +2,8 @@
 
 import copy
 import functools
-from collections.abc import Callable, Iterable
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable
 from contextlib import suppress
 from typing import NamedTuple, cast
 
@@ -22,7 +23,7 @@ from ._declarations import is_revalidated
 from ._jsonfield import JsonField
 from ._jsontext import JsonError
 from ._schema import Field, fields
-from ._values import difference, same
+from ._values import difference, parts, same
 from ._warning import warn
 
 _warned: set[type] = set()
@@ -137,11 +138,30 @@ def _stable(message: object, name: str, once: object, twice: object) -> object:
     if _is_nested(message, name, once, twice):
         names = _layout(sent.__class__).names
         return _with(once, {n: _stable(sent, n, getattr(once, n), getattr(twice, n, None)) for n in names})
-    if not _differs(once, twice):
+    if not _differs(once, twice) or _is_permuted(once, twice) and _ignores_order(message, name, once):
         return once
     # pydantic converts a result to the declared type only when it validates it again, such as "buy" to its enum.
     cls: type = message.__class__
     return once if encode_attribute(cls, name, once) == encode_attribute(cls, name, twice) else sent
+
+
+def _is_permuted(a: object, b: object) -> bool:
+    """Reports whether two values differ at most in the order of their lists."""
+    if isinstance(a, list) and isinstance(b, list):
+        with suppress(TypeError):  # items without a hash were in no set, so they must keep their places
+            return Counter(a) == Counter(b)
+    first, second = parts(a), parts(b)
+    if a.__class__ is b.__class__ and first and first.keys() == second.keys():
+        return all(_is_permuted(item, second[key]) for key, item in first.items())
+    return not _differs(a, b)
+
+
+def _ignores_order(message: object, name: str, value: object) -> bool:
+    """Tells list(set(tags)), whose order is chance, from a validator that reverses a list: it drops a duplicate."""
+    if not (isinstance(value, list) and all(isinstance(item, Hashable) for item in value)):
+        return True  # only lists within it have another order
+    probes = [*value, value[0]], [*value[:-1], value[0]]  # a limit on the length may refuse one of them
+    return any(len(getattr(_revalidated(message, {name: probe}), name, probe)) < len(probe) for probe in probes)
 
 
 def _revalidated(message: object, values: dict[str, object]) -> object:
