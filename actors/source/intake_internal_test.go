@@ -169,7 +169,7 @@ func keyed(key, fields string) *sourcev1.Command {
 	return &sourcev1.Command{Kind: "account", Id: "a", Key: digest(key), Fingerprint: digest(fields), Original: &sourcev1.Record{Body: []byte(fields)}}
 }
 
-// Version 0.11.0 lists a held webhook when its timer fires, but neither releases it nor gives the problem its record.
+// Old data can hold a webhook that was listed when its timer fired, but neither released nor given its record.
 func TestWebhookThatWasHeldThroughARollbackIsReleased(t *testing.T) {
 	t.Parallel()
 	b, identity := newBench(t), webhookIdentity("7")

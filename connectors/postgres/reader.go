@@ -51,8 +51,8 @@ func OpenReader(settings []byte, secrets connectors.Secrets) (connectors.Reader,
 	return openReader(settings, secrets, false)
 }
 
-// OpenTxidReader is like [OpenReader], but reads rows in the order of (txid, id), and stores positions that
-// Writ 0.2.0 can continue from. That order can differ from commit order, even for rows that were written
+// OpenTxidReader is like [OpenReader], but reads rows in the order of (txid, id), for the sources that
+// Writ 0.2.0 has created. That order can differ from commit order, even for rows that were written
 // under the same row lock.
 func OpenTxidReader(settings []byte, secrets connectors.Secrets) (connectors.Reader, error) {
 	return openReader(settings, secrets, true)

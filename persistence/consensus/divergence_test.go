@@ -69,7 +69,7 @@ func TestFollowerDoesNotAnswerAShorterLeaderOfItsTerm(t *testing.T) {
 	}
 }
 
-// Version 0.12.0 describes no terms.
+// A peer may describe no terms.
 func TestFollowerKeepsCommittedEntriesFromAnyLeader(t *testing.T) {
 	t.Parallel()
 	follower := coreWith(0, Stored{Commit: 3}, entryAt{2, ""}, entryAt{2, "a"})

@@ -39,7 +39,7 @@ func TestTextDecidesOnlyWithoutACode(t *testing.T) {
 	}
 }
 
-// Version 0.12.0 stores and reads these texts.
+// Version 0.12.0 has stored these texts.
 func TestTheReasonsOfCallsNeverChange(t *testing.T) {
 	const failure = "the function has not returned: no reply is recorded (worker a-1)"
 	if got := WithWorker(NotReturned+NoReply, "a-1"); got != failure || WorkerOf(failure) != "a-1" || WorkerOf(NoReply) != "" {

@@ -93,7 +93,7 @@ type DestinationTotals struct {
 	// These are the counts of ledgers, as in sinkv1.Counts.
 	Taken, Declined, Discarded, Skipped uint64
 	// Direct counts those events of Marked that have never had a mark, because their emitter has made the call. It is
-	// stored only if it is not 0, as before format 8.
+	// stored only if it is not 0, so that old data keeps its bytes.
 	Direct uint64
 }
 

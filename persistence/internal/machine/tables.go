@@ -10,10 +10,10 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// From format 5 on, the deletion of an entity removes at most dropStep of its table entries. If more are
+// The deletion of an entity removes at most dropStep of its table entries. If more are
 // left, it marks the entity's tables as dropped, which hides them from all readers. The leader then removes
 // the rest with REMOVE_ENTRIES records. If a commit writes to the tables before that has finished, it first
-// removes all remaining entries and the mark, so that its own entries are not hidden. From format 6 on, the
+// removes all remaining entries and the mark, so that its own entries are not hidden. The
 // same applies to its timers.
 
 // dropStep is the maximum number of a deleted entity's table entries, of its timers and of its timelines that one record

@@ -24,7 +24,7 @@ import (
 //	        if the connection is accepted, and otherwise the reason
 //
 // A hello carries the active format as the dialer knows it, which determines the framing
-// of messages on that connection. An answer always uses format 1, so that every
+// of messages on that connection. An answer always uses format.Base, so that every
 // version can read why it is refused.
 const (
 	wireMagic        = 0x57524946

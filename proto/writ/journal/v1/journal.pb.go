@@ -112,8 +112,7 @@ type Journal struct {
 	Name    string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Removed uint64                 `protobuf:"varint,2,opt,name=removed,proto3" json:"removed,omitempty"`
 	Last    uint64                 `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
-	// The wall-clock time of the oldest entry, in Unix nanoseconds. Only nodes of
-	// format 4 read it.
+	// The wall-clock time of the oldest entry, in Unix nanoseconds. The retention does not use it.
 	Oldest int64 `protobuf:"varint,4,opt,name=oldest,proto3" json:"oldest,omitempty"`
 	// The stamp of the entry that was removed last. See Cursor.
 	RemovedStamp uint64 `protobuf:"fixed64,5,opt,name=removed_stamp,json=removedStamp,proto3" json:"removed_stamp,omitempty"`
@@ -121,7 +120,7 @@ type Journal struct {
 	Cleared   uint64      `protobuf:"varint,6,opt,name=cleared,proto3" json:"cleared,omitempty"`
 	Positions []*Position `protobuf:"bytes,7,rep,name=positions,proto3" json:"positions,omitempty"`
 	// The log time from which the oldest entry's age is measured, or 0 if it is unknown. It only
-	// schedules the next retention check, so it is harmless that a node of format 4 leaves it too low.
+	// schedules the next retention check, so it is harmless that old data can have it too low.
 	OldestLogTime int64 `protobuf:"varint,8,opt,name=oldest_log_time,json=oldestLogTime,proto3" json:"oldest_log_time,omitempty"`
 	// The entries up to seen_through already existed at the log time seen_at. If an entry has no log
 	// time of its own, its age is measured from seen_at.

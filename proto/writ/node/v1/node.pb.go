@@ -2575,17 +2575,16 @@ type MetaState struct {
 	// cannot register.
 	ActiveFormat uint32 `protobuf:"varint,9,opt,name=active_format,json=activeFormat,proto3" json:"active_format,omitempty"`
 	// The destinations that receive no events until an operator resumes them.
-	Paused []*PausedDestination `protobuf:"bytes,10,rep,name=paused,proto3" json:"paused,omitempty"`
-	// Unset before format 3.
-	Backups *BackupTimes `protobuf:"bytes,30,opt,name=backups,proto3" json:"backups,omitempty"`
-	// The restores that have led to this cluster, the oldest first; empty before format 3.
+	Paused  []*PausedDestination `protobuf:"bytes,10,rep,name=paused,proto3" json:"paused,omitempty"`
+	Backups *BackupTimes         `protobuf:"bytes,30,opt,name=backups,proto3" json:"backups,omitempty"`
+	// The restores that have led to this cluster, the oldest first.
 	Restores []*Restore `protobuf:"bytes,35,rep,name=restores,proto3" json:"restores,omitempty"`
-	// By name; empty before format 2.
+	// By name.
 	Sinks   map[string]*Definition `protobuf:"bytes,11,rep,name=sinks,proto3" json:"sinks,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Sources map[string]*Definition `protobuf:"bytes,12,rep,name=sources,proto3" json:"sources,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// One count for each message and node, the newest first.
 	Crashes []*CrashCount `protobuf:"bytes,13,rep,name=crashes,proto3" json:"crashes,omitempty"`
-	// The log of admin operations. It is unset before format 3, and in a StatusResponse.
+	// The log of admin operations. It is unset in a StatusResponse.
 	AuditLog *AuditLog `protobuf:"bytes,40,opt,name=audit_log,json=auditLog,proto3" json:"audit_log,omitempty"`
 	// The number of shards that the cluster was created with. 0 means the current number.
 	InitialShards uint32   `protobuf:"varint,60,opt,name=initial_shards,json=initialShards,proto3" json:"initial_shards,omitempty"`
@@ -2594,13 +2593,13 @@ type MetaState struct {
 	SplitTarget uint32 `protobuf:"varint,62,opt,name=split_target,json=splitTarget,proto3" json:"split_target,omitempty"`
 	// If it is unset, automatic splits are off and have the default thresholds.
 	AutoSplit *AutoSplit `protobuf:"bytes,63,opt,name=auto_split,json=autoSplit,proto3" json:"auto_split,omitempty"`
-	// The apps by name, since format 5.
+	// The apps by name.
 	Apps map[string]*App `protobuf:"bytes,150,rep,name=apps,proto3" json:"apps,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The schemas of the compiled kinds in format 5. It is empty in a StatusResponse.
+	// The schemas of the compiled kinds, as format 5 has stored them. It is empty in a StatusResponse.
 	KindRecords map[string]*KindRecord `protobuf:"bytes,120,rep,name=kind_records,json=kindRecords,proto3" json:"kind_records,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// It replaces kind_records in format 6, and is unset in a StatusResponse.
+	// It replaces kind_records, and is unset in a StatusResponse.
 	SchemaHistory *SchemaHistory `protobuf:"bytes,121,opt,name=schema_history,json=schemaHistory,proto3" json:"schema_history,omitempty"`
-	// The latest reservation of "writ cluster can-stop --reserve". Unset before format 6.
+	// The latest reservation of "writ cluster can-stop --reserve".
 	StopReservation *StopReservation `protobuf:"bytes,170,opt,name=stop_reservation,json=stopReservation,proto3" json:"stop_reservation,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -3167,10 +3166,10 @@ type ShardPlacement struct {
 	Preferred string `protobuf:"bytes,6,opt,name=preferred,proto3" json:"preferred,omitempty"`
 	// Set once the Raft group has had a leader. It must not be bootstrapped again.
 	Formed bool `protobuf:"varint,7,opt,name=formed,proto3" json:"formed,omitempty"`
-	// The placement weights of the shard's size and load. They are 0 before format 4.
+	// The placement weights of the shard's size and load.
 	SizeWeight uint32 `protobuf:"varint,80,opt,name=size_weight,json=sizeWeight,proto3" json:"size_weight,omitempty"`
 	LoadWeight uint32 `protobuf:"varint,81,opt,name=load_weight,json=loadWeight,proto3" json:"load_weight,omitempty"`
-	// From format 10 on: the version of the meta state in which an operator has moved the shard, or 0 if the planner has
+	// The version of the meta state in which an operator has moved the shard, or 0 if the planner has
 	// placed it since.
 	MovedVersion  uint64 `protobuf:"varint,82,opt,name=moved_version,json=movedVersion,proto3" json:"moved_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3411,7 +3410,7 @@ type MetaCommand struct {
 	// The active format of the base state, where 0 means 1. A replica stops if it cannot read this
 	// format.
 	Format uint32 `protobuf:"varint,3,opt,name=format,proto3" json:"format,omitempty"`
-	// The difference from the state at base_version. From format 4 on, it replaces next.
+	// The difference from the state at base_version. Only commands from before format 4 have next instead.
 	Patch         *Patch `protobuf:"bytes,80,opt,name=patch,proto3" json:"patch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4569,7 +4568,7 @@ func (x *GetSchemaHistoryResponse) GetUnresumed() bool {
 	return false
 }
 
-// KindRecord is how format 5 stores the schema of a compiled kind.
+// KindRecord is how format 5 has stored the schema of a compiled kind.
 type KindRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Only the fields that decide how stored data is read are set.

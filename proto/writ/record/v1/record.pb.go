@@ -37,12 +37,10 @@ const (
 	Bucket_LANES              Bucket = 5
 	Bucket_TIMERS             Bucket = 6
 	Bucket_PARKED             Bucket = 7
-	// From format 3 on.
-	Bucket_TABLES  Bucket = 8
-	Bucket_INDEXES Bucket = 9
-	// From format 4 on.
-	Bucket_PURGE Bucket = 10
-	// From format 10 on. Apply chooses it for the mutations of TIMERS that hold a timeline or a claim.
+	Bucket_TABLES             Bucket = 8
+	Bucket_INDEXES            Bucket = 9
+	Bucket_PURGE              Bucket = 10
+	// Apply chooses it for the mutations of TIMERS that hold a timeline or a claim.
 	Bucket_FINISHED Bucket = 11
 )
 
@@ -115,7 +113,7 @@ const (
 	Row_ITSELF Row_Salvaged = 1
 	// The event was caused by an event that was in such an entry.
 	Row_ANCESTOR Row_Salvaged = 2
-	// From format 9 on: the event is, or was caused by, an undo that the old cluster may have made under another key.
+	// The event is, or was caused by, an undo that the old cluster may have made under another key.
 	Row_DOUBTED_UNDO Row_Salvaged = 3
 )
 
@@ -227,7 +225,7 @@ const (
 	// An operator has continued or undone the parent, which was held after a restore.
 	SagaControl_CONTINUE_HELD SagaControl_Action = 4
 	SagaControl_UNDO_HELD     SagaControl_Action = 5
-	// From format 9 on: the child has finished, and must say whether it is irreversible.
+	// The child has finished, and must say whether it is irreversible.
 	SagaControl_REPORT SagaControl_Action = 6
 )
 
@@ -299,20 +297,20 @@ const (
 	Purge_REMOVE_ENTITY Purge_Step = 5
 	// Sets the entity's due time if its version is "number".
 	Purge_RESCHEDULE Purge_Step = 6
-	// From format 5 on: removes each of lanes that is active, drained, and still at its position.
+	// Removes each of lanes that is active, drained, and still at its position.
 	Purge_REMOVE_IDLE_LANES Purge_Step = 7
-	// From format 5 on, and never in the log: asks the shard of the sources which of lanes it has
+	// Never in the log: asks the shard of the sources which of lanes it has
 	// removed. The answer is a REMOVE_IDLE_MARKS step.
 	Purge_FIND_REMOVED_LANES Purge_Step = 8
-	// From format 5 on: removes the mark of each of lanes that is still at its position, and raises
+	// Removes the mark of each of lanes that is still at its position, and raises
 	// the fence.
 	Purge_REMOVE_IDLE_MARKS Purge_Step = 9
-	// From format 5 on: removes the next table entries that are left from the deletion of entity.
+	// Removes the next table entries that are left from the deletion of entity.
 	Purge_REMOVE_ENTRIES Purge_Step = 110
 	// Never in the log: like FIND_REMOVED_LANES, but asks which of lanes have no undelivered event. The answer
 	// has this step too.
 	Purge_FIND_DRAINED_LANES Purge_Step = 111
-	// From format 10 on: removes the timelines and claims that are listed in "finished", unless their times have changed.
+	// Removes the timelines and claims that are listed in "finished", unless their times have changed.
 	Purge_REMOVE_FINISHED Purge_Step = 112
 )
 
@@ -716,7 +714,7 @@ const (
 	SagaCall_WITHDRAWN SagaCall_State = 7
 	// An operator has skipped this undo.
 	SagaCall_SKIPPED SagaCall_State = 8
-	// From format 8 on: it may have taken effect, and the saga does not wait for it.
+	// It may have taken effect, and the saga does not wait for it.
 	SagaCall_GIVEN_UP SagaCall_State = 9
 )
 
@@ -988,19 +986,19 @@ type Row struct {
 	// The time of the cause in Unix nanoseconds, if it is before accepted_at. This is the due time of a
 	// timer, or the restore point for a source's record that is read again.
 	CausedAt int64 `protobuf:"varint,13,opt,name=caused_at,json=causedAt,proto3" json:"caused_at,omitempty"`
-	// The idempotency key that the handler gave to the event; from format 4 on.
+	// The idempotency key that the handler gave to the event.
 	Key      string       `protobuf:"bytes,14,opt,name=key,proto3" json:"key,omitempty"`
 	Salvaged Row_Salvaged `protobuf:"varint,15,opt,name=salvaged,proto3,enum=writ.record.v1.Row_Salvaged" json:"salvaged,omitempty"`
-	// From format 5 on, and only in a delivery: this is the first event of a lane whose base is not 0.
+	// Only in a delivery: this is the first event of a lane whose base is not 0.
 	// All earlier events between the two entities have been applied.
 	Opens bool `protobuf:"varint,16,opt,name=opens,proto3" json:"opens,omitempty"`
-	// From format 7 on, and only in a request to a sink: its deadline in Unix nanoseconds, or 0.
+	// Only in a request to a sink: its deadline in Unix nanoseconds, or 0.
 	Deadline int64 `protobuf:"varint,17,opt,name=deadline,proto3" json:"deadline,omitempty"`
-	// From format 7 on: set if the event is a command for an entity, or a saga's request to a sink.
+	// Set if the event is a command for an entity, or a saga's request to a sink.
 	Request *Request `protobuf:"bytes,18,opt,name=request,proto3" json:"request,omitempty"`
-	// From format 7 on: the request that this event answers.
+	// The request that this event answers.
 	Answers *Request `protobuf:"bytes,19,opt,name=answers,proto3" json:"answers,omitempty"`
-	// From format 8 on: set if the emitter has made the first attempt at this call to a sink itself.
+	// Set if the emitter has made the first attempt at this call to a sink itself.
 	Direct *DirectAttempt `protobuf:"bytes,20,opt,name=direct,proto3" json:"direct,omitempty"`
 	// From format 12 on: set if the event is a request that its sink sends with these zeros, and with plain decimals.
 	Zeros *Zeros `protobuf:"bytes,21,opt,name=zeros,proto3" json:"zeros,omitempty"`
@@ -1423,7 +1421,7 @@ type Request struct {
 	Query bool `protobuf:"varint,16,opt,name=query,proto3" json:"query,omitempty"`
 	// As in SagaCall. Otherwise no field of a saga's request is required, because it may be older than the field.
 	Invalid bool `protobuf:"varint,20,opt,name=invalid,proto3" json:"invalid,omitempty"`
-	// From format 9 on: the command is a saga's undo.
+	// The command is a saga's undo.
 	Undo          bool `protobuf:"varint,21,opt,name=undo,proto3" json:"undo,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1645,7 +1643,7 @@ type KeyClaim struct {
 	Saga  string                 `protobuf:"bytes,1,opt,name=saga,proto3" json:"saga,omitempty"`
 	// The call is an undo, or has one. No other saga can use the key then.
 	Exclusive bool `protobuf:"varint,2,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
-	// From format 9 on: the state of that saga.
+	// The state of that saga.
 	State         *Saga_State `protobuf:"varint,3,opt,name=state,proto3,enum=writ.record.v1.Saga_State,oneof" json:"state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2087,7 +2085,7 @@ func (x *Checkpoint) GetAudit() string {
 	return ""
 }
 
-// Seal ends a shard, from format 4 on. Every later record is refused, and two children take over
+// Seal ends a shard. Every later record is refused, and two children take over
 // its entities.
 type Seal struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2207,10 +2205,10 @@ type Mutation struct {
 	Subkey []byte   `protobuf:"bytes,3,opt,name=subkey,proto3" json:"subkey,omitempty"`
 	Delete bool     `protobuf:"varint,4,opt,name=delete,proto3" json:"delete,omitempty"`
 	Value  *Payload `protobuf:"bytes,5,opt,name=value,proto3" json:"value,omitempty"`
-	// An encoded Indexed, which accompanies the entity's state from format 3 on. A state without it is
+	// An encoded Indexed, which accompanies the entity's state. A state without it is
 	// removed from all indexes.
 	Indexed []byte `protobuf:"bytes,6,opt,name=indexed,proto3" json:"indexed,omitempty"`
-	// From format 8 on, in place of a timer's value: its difference from the stored one. See internal/base/util/delta.
+	// In place of a timer's value: its difference from the stored one. See internal/base/util/delta.
 	Patch         []byte `protobuf:"bytes,7,opt,name=patch,proto3" json:"patch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2674,7 +2672,7 @@ type IdleLane struct {
 	Source      *Ref                   `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
 	Destination *Ref                   `protobuf:"bytes,2,opt,name=destination,proto3" json:"destination,omitempty"`
 	Position    uint64                 `protobuf:"varint,3,opt,name=position,proto3" json:"position,omitempty"`
-	// From format 10 on, with REMOVE_IDLE_MARKS: the destination is no sink, so it has no ledger to update.
+	// With REMOVE_IDLE_MARKS: the destination is no sink, so it has no ledger to update.
 	ToEntity      bool `protobuf:"varint,4,opt,name=to_entity,json=toEntity,proto3" json:"to_entity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2753,23 +2751,23 @@ type Commit struct {
 	Applied []*AppliedMark `protobuf:"bytes,7,rep,name=applied,proto3" json:"applied,omitempty"`
 	// The entity is deleted; its version and counters stay as a tombstone.
 	Tombstone bool `protobuf:"varint,8,opt,name=tombstone,proto3" json:"tombstone,omitempty"`
-	// The number of events in the commit beyond the first. From format 2 on, events that are handled
+	// The number of events in the commit beyond the first. Events that are handled
 	// together share a commit, and each increases the version.
 	FurtherVersions uint64 `protobuf:"varint,9,opt,name=further_versions,json=furtherVersions,proto3" json:"further_versions,omitempty"`
 	// The log time at which the entity is purged if the commit leaves it without a state, and the log time at which it
 	// expires if it has one. 0 means never.
 	PurgeAt  int64 `protobuf:"varint,12,opt,name=purge_at,json=purgeAt,proto3" json:"purge_at,omitempty"`
 	ExpireAt int64 `protobuf:"varint,13,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
-	// From format 9 on: the commit is no activity, so an entity that is due to expire or be purged keeps that time.
+	// The commit is no activity, so an entity that is due to expire or be purged keeps that time.
 	KeepsDue bool `protobuf:"varint,17,opt,name=keeps_due,json=keepsDue,proto3" json:"keeps_due,omitempty"`
 	// The source sequence from which the entity's event numbers continue. It is set only in the entity's
 	// first commit.
 	SequenceFloor uint64 `protobuf:"varint,14,opt,name=sequence_floor,json=sequenceFloor,proto3" json:"sequence_floor,omitempty"`
-	// From format 5 on: the command under key had no issued_at.
+	// The command under key had no issued_at.
 	Undated bool `protobuf:"varint,15,opt,name=undated,proto3" json:"undated,omitempty"`
 	// It takes effect before rows.
 	Direct *DirectResult `protobuf:"bytes,16,opt,name=direct,proto3" json:"direct,omitempty"`
-	// From format 4 on: the keys of earlier commands whose deferred replies the commit completes. It
+	// The keys of earlier commands whose deferred replies the commit completes. It
 	// also removes their timers.
 	Completed     []*KeyRecord `protobuf:"bytes,40,rep,name=completed,proto3" json:"completed,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3701,7 +3699,7 @@ type EntityRecord struct {
 	// written or deleted, and an encoded Indexed.
 	Changed uint64 `protobuf:"varint,6,opt,name=changed,proto3" json:"changed,omitempty"`
 	Indexed []byte `protobuf:"bytes,7,opt,name=indexed,proto3" json:"indexed,omitempty"`
-	// From format 4 on: the log time at which it expires or is removed; 0: never.
+	// The log time at which it expires or is removed; 0: never.
 	Due int64 `protobuf:"varint,8,opt,name=due,proto3" json:"due,omitempty"`
 	// The part of source_sequence that belongs to no current lane: the sequence floor plus the events of
 	// purged lanes.
@@ -3894,7 +3892,7 @@ type Applied struct {
 	// The stamp of the lane's first delivery. It is set only if this shard had a fence for the emitter
 	// when the lane began.
 	Opened []byte `protobuf:"bytes,4,opt,name=opened,proto3" json:"opened,omitempty"`
-	// From format 5 on: the number of positions up to lane_sequence that this mark has not counted,
+	// The number of positions up to lane_sequence that this mark has not counted,
 	// because a lane began after them.
 	Base uint64 `protobuf:"varint,5,opt,name=base,proto3" json:"base,omitempty"`
 	// From format 5 on: the log time at which the latest event was applied.
@@ -3991,13 +3989,13 @@ type Lane struct {
 	// Set while the lane is being purged. It accepts no more events, and its destination may have
 	// removed its applied mark.
 	Closing bool `protobuf:"varint,7,opt,name=closing,proto3" json:"closing,omitempty"`
-	// From format 5 on: the position after which the lane began. It has had numbered - base events.
+	// The position after which the lane began. It has had numbered - base events.
 	Base uint64 `protobuf:"varint,8,opt,name=base,proto3" json:"base,omitempty"`
 	// From format 5 on: the log time of the latest acknowledgement.
 	UsedAt int64 `protobuf:"varint,9,opt,name=used_at,json=usedAt,proto3" json:"used_at,omitempty"`
 	// From format 7 on: why the lane is parked.
 	ParkCode Park_Code `protobuf:"varint,10,opt,name=park_code,json=parkCode,proto3,enum=writ.record.v1.Park_Code" json:"park_code,omitempty"`
-	// From format 7 on: the field "chain" of the latest event.
+	// The field "chain" of the latest event.
 	Chain         uint64 `protobuf:"varint,11,opt,name=chain,proto3" json:"chain,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4145,7 +4143,7 @@ type Timer struct {
 	SetLate int64 `protobuf:"varint,22,opt,name=set_late,json=setLate,proto3" json:"set_late,omitempty"`
 	// A calendar rule that replaces every.
 	Calendar *Timer_Calendar `protobuf:"bytes,12,opt,name=calendar,proto3" json:"calendar,omitempty"`
-	// From format 4 on: the timer holds a pending reply. Its message is the command, and it is due at
+	// The timer holds a pending reply. Its message is the command, and it is due at
 	// the reply's deadline.
 	Reply *DeferredReply `protobuf:"bytes,40,opt,name=reply,proto3" json:"reply,omitempty"`
 	// As in Row.
@@ -4155,24 +4153,24 @@ type Timer struct {
 	SetAt int64 `protobuf:"varint,42,opt,name=set_at,json=setAt,proto3" json:"set_at,omitempty"`
 	// From format 7 on, if there is a reason: whether it is the rejection of the timer's command.
 	Rejected *bool `protobuf:"varint,43,opt,name=rejected,proto3,oneof" json:"rejected,omitempty"`
-	// From format 7 on, until a repeating timer first fires: when its After ends, Unix nanoseconds.
+	// Until a repeating timer first fires: when its After ends, Unix nanoseconds.
 	DelayEnd int64 `protobuf:"varint,44,opt,name=delay_end,json=delayEnd,proto3" json:"delay_end,omitempty"`
 	// Set together with delay_end if the calendar's start is that time, and not an anchor that the handler gave.
 	StartsAfterDelay bool `protobuf:"varint,45,opt,name=starts_after_delay,json=startsAfterDelay,proto3" json:"starts_after_delay,omitempty"`
-	// From format 7 on: the timer holds a saga, and is due when that has something to do. While the saga is open,
+	// The timer holds a saga, and is due when that has something to do. While the saga is open,
 	// the timer's message is its command.
 	Saga *Saga `protobuf:"bytes,46,opt,name=saga,proto3" json:"saga,omitempty"`
-	// From format 7 on: the timer sends a request again that its destination has postponed.
+	// The timer sends a request again that its destination has postponed.
 	Request *Request `protobuf:"bytes,47,opt,name=request,proto3" json:"request,omitempty"`
-	// From format 8 on: the timer is named after a call's key, and is due when the receiver has forgotten that.
+	// The timer is named after a call's key, and is due when the receiver has forgotten that.
 	Claim *KeyClaim `protobuf:"bytes,48,opt,name=claim,proto3" json:"claim,omitempty"`
-	// From format 9 on: the timer was set because of an event with Row.DOUBTED_UNDO.
+	// The timer was set because of an event with Row.DOUBTED_UNDO.
 	DoubtedUndo bool `protobuf:"varint,49,opt,name=doubted_undo,json=doubtedUndo,proto3" json:"doubted_undo,omitempty"`
 	// For a cron expression in a time zone: the zone's offset from UTC in seconds, by the rules that have computed due.
 	// It counts only while offset_at equals due.
 	Offset   int32 `protobuf:"zigzag32,50,opt,name=offset,proto3" json:"offset,omitempty"`
 	OffsetAt int64 `protobuf:"varint,51,opt,name=offset_at,json=offsetAt,proto3" json:"offset_at,omitempty"`
-	// From format 7 on, in a timer that does not repeat: as in Row.
+	// In a timer that does not repeat: as in Row.
 	Chain         uint64 `protobuf:"varint,60,opt,name=chain,proto3" json:"chain,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4416,9 +4414,9 @@ type DeferredReply struct {
 	// The event in which a source sent the command, and that source's entity.
 	Carrier     *Payload `protobuf:"bytes,4,opt,name=carrier,proto3" json:"carrier,omitempty"`
 	CarriedFrom *Ref     `protobuf:"bytes,5,opt,name=carried_from,json=carriedFrom,proto3" json:"carried_from,omitempty"`
-	// From format 7 on: the event in which an entity has requested the command.
+	// The event in which an entity has requested the command.
 	RequestedBy *Row `protobuf:"bytes,6,opt,name=requested_by,json=requestedBy,proto3" json:"requested_by,omitempty"`
-	// From format 7 on: the id of the saga that completes the reply.
+	// The id of the saga that completes the reply.
 	Saga          string `protobuf:"bytes,7,opt,name=saga,proto3" json:"saga,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4628,11 +4626,11 @@ type Saga struct {
 	Awaited *Awaited `protobuf:"bytes,23,opt,name=awaited,proto3" json:"awaited,omitempty"`
 	// The event in which an entity has requested the command.
 	RequestedBy *Row `protobuf:"bytes,24,opt,name=requested_by,json=requestedBy,proto3" json:"requested_by,omitempty"`
-	// From format 8 on: the event in which the parent has asked for the saga's own undos.
+	// The event in which the parent has asked for the saga's own undos.
 	UndoneBy *Row `protobuf:"bytes,30,opt,name=undone_by,json=undoneBy,proto3" json:"undone_by,omitempty"`
-	// From format 9 on: the event in which the parent has asked whether the saga is irreversible, until that is answered.
+	// The event in which the parent has asked whether the saga is irreversible, until that is answered.
 	AskedBy *Row `protobuf:"bytes,31,opt,name=asked_by,json=askedBy,proto3" json:"asked_by,omitempty"`
-	// From format 10 on: an operator has continued this child while its open parent did not know it. If that is still so
+	// An operator has continued this child while its open parent did not know it. If that is still so
 	// when it finishes, it is held again.
 	Orphaned      bool `protobuf:"varint,32,opt,name=orphaned,proto3" json:"orphaned,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4963,10 +4961,10 @@ type SagaStep struct {
 	Signal *SagaSignal `protobuf:"bytes,9,opt,name=signal,proto3" json:"signal,omitempty"`
 	// The step's rejection, or the timeout of its wait.
 	Refusal *Refusal `protobuf:"bytes,10,opt,name=refusal,proto3" json:"refusal,omitempty"`
-	// From format 8 on: how many earlier steps were removed, in all and with the same name. Keys depend on both.
+	// How many earlier steps were removed, in all and with the same name. Keys depend on both.
 	DroppedSteps uint32 `protobuf:"varint,11,opt,name=dropped_steps,json=droppedSteps,proto3" json:"dropped_steps,omitempty"`
 	DroppedRuns  uint32 `protobuf:"varint,12,opt,name=dropped_runs,json=droppedRuns,proto3" json:"dropped_runs,omitempty"`
-	// From format 8 on: Saga.earliest when the step ran.
+	// Saga.earliest when the step ran.
 	Earliest      int64 `protobuf:"varint,13,opt,name=earliest,proto3" json:"earliest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -194,11 +194,11 @@ type Answer struct {
 	// If not 0, the command was not executed, and is sent again after this many nanoseconds. No handler sees such
 	// an answer.
 	RetryAfter int64 `protobuf:"varint,19,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
-	// From format 8 on: a saga has withdrawn the call, and it has had no effect. No handler sees such an answer.
+	// A saga has withdrawn the call, and it has had no effect. No handler sees such an answer.
 	Withdrawn bool `protobuf:"varint,30,opt,name=withdrawn,proto3" json:"withdrawn,omitempty"`
 	// Only for a saga: the nanoseconds for which its request has waited in Writ's queues, or 0 if that is not known.
 	Queued int64 `protobuf:"varint,31,opt,name=queued,proto3" json:"queued,omitempty"`
-	// From format 9 on, if a sink's reply is cut: the bytes of the whole reply, or 0 if that is not known.
+	// If a sink's reply is cut: the bytes of the whole reply, or 0 if that is not known.
 	Size          uint64 `protobuf:"varint,32,opt,name=size,proto3" json:"size,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -565,13 +565,13 @@ type Call struct {
 	Postponed bool `protobuf:"varint,24,opt,name=postponed,proto3" json:"postponed,omitempty"`
 	// The number of attempts up to the latest NotYet. They do not lengthen the backoff.
 	PostponedAttempts uint32 `protobuf:"varint,25,opt,name=postponed_attempts,json=postponedAttempts,proto3" json:"postponed_attempts,omitempty"`
-	// From format 7 on: a saga waits for the answer, and whether it also needs the reply.
+	// A saga waits for the answer, and whether it also needs the reply.
 	Saga       bool `protobuf:"varint,26,opt,name=saga,proto3" json:"saga,omitempty"`
 	NeedsReply bool `protobuf:"varint,27,opt,name=needs_reply,json=needsReply,proto3" json:"needs_reply,omitempty"`
 	// From format 4 on, while the call is pending: the JSON body of its first attempt, which
 	// later attempts repeat even if the event's fields are renamed or removed.
 	Body []byte `protobuf:"bytes,30,opt,name=body,proto3" json:"body,omitempty"`
-	// From format 8 on: an operator has stated that the call had no effect, and so had it repeated.
+	// An operator has stated that the call had no effect, and so had it repeated.
 	Repeated      bool `protobuf:"varint,40,opt,name=repeated,proto3" json:"repeated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

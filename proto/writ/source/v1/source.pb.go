@@ -1360,7 +1360,7 @@ type Problem struct {
 	Identity []byte  `protobuf:"bytes,14,opt,name=identity,proto3" json:"identity,omitempty"`
 	Size     uint64  `protobuf:"varint,15,opt,name=size,proto3" json:"size,omitempty"`
 	// Its command deferred its reply, which ended without a result. The command may have taken
-	// effect, and a retry may execute it twice. This is stored from format 5 on.
+	// effect, and a retry may execute it twice.
 	OutcomeUnknown *bool `protobuf:"varint,16,opt,name=outcome_unknown,json=outcomeUnknown,proto3,oneof" json:"outcome_unknown,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache

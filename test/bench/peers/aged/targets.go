@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// bytesPerOrder is the space that an order of 1,000 bytes takes in format 8. The time of an operation is judged by
+// bytesPerOrder is the space that an order of 1,000 bytes takes in a B-tree. The time of an operation is judged by
 // how long the volume needs to read that much, so that the targets do not move when the files get smaller.
 const bytesPerOrder = 2620
 

@@ -28,7 +28,7 @@ import (
 const (
 	// orderKind is the kind of test/bench/agednode that holds the stored orders.
 	orderKind = "sale"
-	// mergeGauge has the bytes of the runs that are due for a merge. Version 0.7.0 lacks it.
+	// mergeGauge has the bytes of the runs that are due for a merge.
 	mergeGauge = "writ_store_merge_backlog_bytes"
 	// restPeriod is how long a filled cluster must have neither splits nor merges. It is longer than the time between
 	// two flushes, which can cause both.
