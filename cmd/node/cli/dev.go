@@ -161,6 +161,7 @@ func (c *devCommand) serve(ctx context.Context, kinds definers, worker *devWorke
 		err = awaitReady(ctx, nodes, std.err)
 	}
 	if err == nil {
+		raiseFormat(ctx, nodes, std.err)
 		err = c.prepare(ctx, worker, functions, wanted, std)
 	}
 	if err == nil {
@@ -430,6 +431,28 @@ func (handlerLines) Enabled(_ context.Context, level slog.Level) bool { return l
 // WithGroup implements slog.Handler.
 func (h withoutRaft) WithGroup(name string) slog.Handler {
 	return withoutRaft{h.Handler.WithGroup(name)}
+}
+
+// raiseFor limits the wait for the newest format.
+const raiseFor = 30 * time.Second
+
+// raiseFormat brings the data of an earlier release to the newest format, which the newest libraries need. Nobody
+// could run "writ cluster upgrade" between the start of the nodes and the first deploy.
+func raiseFormat(ctx context.Context, nodes []*node.Node, log io.Writer) {
+	patience, cancel := context.WithTimeout(ctx, raiseFor)
+	defer cancel()
+	for {
+		raised := true
+		for _, n := range nodes {
+			raised = n.RaiseFormat(patience) && raised
+		}
+		if raised || !pause.For(patience, 50*time.Millisecond) {
+			if !raised && ctx.Err() == nil {
+				fmt.Fprintln(log, `warning: the data is still in an older format: "writ cluster upgrade" tells why`)
+			}
+			return
+		}
+	}
 }
 
 // settleFor limits the wait for leaderships to reach their preferred nodes.

@@ -186,7 +186,7 @@ func (w *devWorker) reload(ctx context.Context) error {
 	// Undoing an edit is never refused, even if it would be in production.
 	hash := manifest.Hash(line)
 	// The deploy is quiet, because its report would count the workers before this one has started.
-	options := deployOptions{Force: slices.Contains(w.deployed, hash), quiet: true, definitionsFollow: true}
+	options := deployOptions{Force: slices.Contains(w.deployed, hash), quiet: true, definitionsFollow: true, acceptsFullRequests: true}
 	if _, err := deployApp(ctx, cluster, w.std, line, options); errors.Is(err, errNameTaken) {
 		return fmt.Errorf("%w (for a new cluster, give \"writ dev\" another --dir)", err)
 	} else if err != nil {

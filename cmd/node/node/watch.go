@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"writ/internal/base/format"
 	"writ/internal/base/shardmap"
 	writv1 "writ/proto/writ/v1"
 )
@@ -147,6 +148,15 @@ func (n *Node) Readiness() Readiness { return Readiness(n.local.Readiness()) }
 
 // LeadersSettled reports whether this node sees every shard led by its preferred node. Until then, leaderships still move.
 func (n *Node) LeadersSettled() bool { return n.local.LeadersSettled() }
+
+// RaiseFormat makes one attempt at what "writ cluster upgrade" does, and reports whether this node now writes the newest
+// format. It needs no token. Only the meta group's leader can raise the format, so call it on every node.
+func (n *Node) RaiseFormat(ctx context.Context) bool {
+	if p := n.local.Parts(); p != nil && n.local.ActiveFormat() < format.Max {
+		_, _, _ = p.Controller.Upgrade(ctx) // the result tells whether it has worked
+	}
+	return n.local.ActiveFormat() >= format.Max
+}
 
 // InitialShards returns the number of shards with which the cluster was formed, or 0 if the node has not joined it yet.
 func (n *Node) InitialShards() int {

@@ -2,6 +2,7 @@ package apps
 
 import (
 	"slices"
+	"strings"
 
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
@@ -9,6 +10,23 @@ import (
 	"writ/internal/kinds/schema"
 	appv1 "writ/proto/writ/app/v1"
 )
+
+const (
+	adviceOnZeros = "; make a field optional if the receiver must not get it"
+	adviceToForce = ", and then deploy with --force"
+)
+
+// AcceptFullRequests turns a report's findings about requests that newly include their zeros into warnings.
+func AcceptFullRequests(report *schema.Report) {
+	changes := report.Changes
+	report.Changes = nil
+	for _, change := range changes {
+		if strings.HasSuffix(change.Text, adviceOnZeros+adviceToForce) {
+			change.Breaks, change.Text = false, strings.TrimSuffix(change.Text, adviceToForce)
+		}
+		report.Add(change)
+	}
+}
 
 // changedRequests reports the requests to sinks whose bodies change if the version, whose kinds the registry has, replaces
 // an earlier one. A receiver may take a zero that it did not get before as an order to clear its field.
@@ -32,7 +50,7 @@ func (v *Version) changedRequests(was *Version, registry *entity.Registry, histo
 	case full:
 		for i := range changes {
 			changes[i].Breaks = true
-			changes[i].Text += "; make a field optional if the receiver must not get it, and then deploy with --force"
+			changes[i].Text += adviceOnZeros + adviceToForce
 		}
 	default:
 		return []schema.Change{{Subject: "app " + v.Name, Text: "its library is from before format 12, so new requests to sinks lack their zeros again"}}
