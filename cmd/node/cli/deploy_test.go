@@ -70,10 +70,12 @@ func manifestFileOf(t *testing.T, app worker.App) string {
 	return manifestFile(t, string(line))
 }
 
-func expectOutput(t *testing.T, r result, status int, text string) {
+func expectOutput(t *testing.T, r result, status int, text string, more ...string) {
 	t.Helper()
-	if r.status != status || !strings.Contains(r.out+r.err, text) {
-		t.Fatalf("want exit %d and %q, got %v", status, text, r)
+	for _, want := range append(more, text) {
+		if r.status != status || !strings.Contains(r.out+r.err, want) {
+			t.Fatalf("want exit %d and %q, got %v", status, want, r)
+		}
 	}
 }
 
