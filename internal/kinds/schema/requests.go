@@ -40,6 +40,19 @@ func FullRequests(registry *entity.Registry, program string, unaffected func(kin
 	return report.Changes
 }
 
+// CompiledRequests describes how full requests change what the compiled kinds send to the given sinks. Their handlers can
+// also emit messages that they do not declare, of which only the possibility can be named.
+func CompiledRequests(registry *entity.Registry, sinks []string) []Change {
+	changes := FullRequests(registry, Compiled, func(string, entityext.SinkRequest) bool { return false })
+	if len(kindsOf(registry, Compiled)) == 0 {
+		return changes
+	}
+	for _, sink := range sinks {
+		changes = append(changes, Change{Subject: "sink " + sink, Text: "if a compiled kind emits undeclared events to it, new ones include their zeros and empty texts"})
+	}
+	return changes
+}
+
 // collectFields notes the paths of the fields that have a zero, and of the decimals. It visits each message once.
 func collectFields(m protoreflect.MessageDescriptor, prefix string, zeros, decimals map[string]bool, seen map[protoreflect.FullName]bool) {
 	if m == nil || seen[m.FullName()] || m.FullName().Parent() == "google.protobuf" {

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"sync"
 	"time"
+	"maps"
 
 	"writ/actors/entity"
-	"writ/internal/base/entityext"
 	"writ/internal/base/format"
 	"writ/internal/base/grpcerr"
 	"writ/internal/base/platform/disk"
@@ -50,7 +50,7 @@ func (a *admin) Status(ctx context.Context, req *nodev1.StatusRequest) (*nodev1.
 	res.Process, res.ProcessorNanos = process, int64(system.ProcessorTime())
 	res.TimeZones = zones.Version()
 	if n.ActiveFormat() < format.FullRequests {
-		for _, change := range schema.FullRequests(n.Registry, schema.Compiled, func(string, entityext.SinkRequest) bool { return false }) {
+		for _, change := range schema.CompiledRequests(n.Registry, slices.Sorted(maps.Keys(n.MetaState().GetSinks()))) {
 			res.ChangedRequests = append(res.ChangedRequests, change.String())
 		}
 	}
