@@ -444,6 +444,7 @@ func (t *trial) resumeRestore(c *cut) {
 	if report, err := os.ReadFile(filepath.Join(t.victim.dir, "RESTORE.json")); !json.Valid(report) {
 		t.must(violated("a restored node has its report", "%q: %v", report, err))
 	}
+	t.insist("cluster", "resume")
 }
 
 const (

@@ -44,8 +44,8 @@ func healthHandler(readiness func() Readiness, started, needsRestart func() bool
 	return mux
 }
 
-// metricsHandler serves the metrics. If the node has tokens, only operators see the names of tenants, and a request
-// without a token gets their sum.
+// metricsHandler serves the metrics. If the node has tokens, only operators see the names of tenants. Every other
+// request gets their sum, also one with a credential that is meant for a proxy.
 func (n *Node) metricsHandler(api *httpapi.API) http.Handler {
 	serve := func(summed bool) http.Handler {
 		load := prometheus.NewRegistry()
@@ -57,7 +57,7 @@ func (n *Node) metricsHandler(api *httpapi.API) http.Handler {
 	}
 	named, summed := api.ForOperators(serve(false)), serve(true)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Header.Get("Authorization") == "" {
+		if !api.IsFromOperator(r) {
 			summed.ServeHTTP(w, r)
 			return
 		}

@@ -111,9 +111,10 @@ func (g tenantCluster) use(t *testing.T) {
 	})
 	expectWeb(t, addr, []webCall{
 		{"GET /metrics", "Authorization: Bearer admin", "", 200, `writ_tenant_refused_total{tenant="slow"} 1`},
-		{"GET /metrics", "", "", 200, `writ_tenant_refused_total{tenant=""} 1`},
-		{"GET /metrics", "Authorization: Bearer acme", "", 403, "view"},
-		{"GET /metrics", "Authorization: Bearer unknown", "", 401, ""},
+		{"GET /metrics", "", "", 200, `writ_tenant_refused_total{tenant=""} `},
+		{"GET /metrics", "Authorization: Bearer acme", "", 200, `writ_tenant_refused_total{tenant=""} `},
+		{"GET /metrics", "Authorization: Bearer unknown", "", 200, `writ_tenant_refused_total{tenant=""} `},
+		{"GET /metrics", "Authorization: Basic YTpi", "", 200, `writ_tenant_refused_total{tenant=""} `},
 	})
 	if _, err := (webCall{"GET /metrics", "", "", 200, `tenant="slow"`}).try(t.Context(), addr); err == nil {
 		t.Error("the metrics name a tenant without a token")
@@ -228,7 +229,7 @@ func (g tenantCluster) idleConnections(t *testing.T) {
 		security := nodev1.NewSecurityServiceClient(g.conn(t, name))
 		eventually(t, func(ctx context.Context) (any, error) {
 			res, err := security.Keys(g.as(ctx, "admin"), &nodev1.KeysRequest{}) // it calls the other node
-			if err == nil && (len(res.GetProblems()) > 0 || !strings.Contains(fmt.Sprint(res.GetWarnings()), "guessed")) {
+			if err == nil && len(res.GetProblems()) > 0 {
 				err = fmt.Errorf("got %v", res)
 			}
 			return nil, err

@@ -163,6 +163,12 @@ func (a *API) ForOperators(next http.Handler) http.Handler {
 	})
 }
 
+// IsFromOperator reports whether [API.ForOperators] would let a request pass. It neither counts nor logs a refusal.
+func (a *API) IsFromOperator(r *http.Request) bool {
+	_, id, err := a.cfg.Service.Authenticate(r.Context(), r.Header.Values)
+	return err == nil && (id.IsOperator() || id.Allow(auth.View, "") == nil)
+}
+
 // fail answers with an error.
 func (a *API) fail(w http.ResponseWriter, r *http.Request, err error) {
 	if entity.ReasonOf(err) == entity.Unauthenticated {
