@@ -1,6 +1,7 @@
 package combined
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -35,7 +36,7 @@ func (s *sagas) ServeHTTP(res http.ResponseWriter, req *http.Request) {
 	if json.NewDecoder(req.Body).Decode(&body) != nil {
 		return // a node checks the connection
 	}
-	status, ticket, fate := s.book(req.Header.Get("Idempotency-Key"), body.Cause, body.Value != "")
+	status, ticket, fate := s.book(req.Header.Get("Idempotency-Key"), body.Cause, cmp.Or(body.Value, "0") != "0") // before format 12, a zero is left out
 	switch fate {
 	case "replayed":
 		res.Header().Set("Idempotent-Replayed", "true")

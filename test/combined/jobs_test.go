@@ -61,7 +61,7 @@ func (a *application) startJob(r *rand.Rand, k *kind) *job {
 	if j.rewrite {
 		j.args = []string{"entities", "rewrite", "--kind", k.name}
 	}
-	j.args = append(j.args, "--name", j.name, "--rate", fmt.Sprint(j.rate), "--detach")
+	j.args = append(j.args, "--name", j.name, "--rate", fmt.Sprint(j.rate), "--detach", "--allow-empty")
 	a.jobs = append(a.jobs, j)
 	w.describe("writ %s", strings.Join(j.args, " "))
 	if out := w.writ(j.args...); out.status == 0 {

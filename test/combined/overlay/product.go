@@ -57,6 +57,21 @@ func (o *overlay) changeProduct() {
 	o.declare(cluster, "//go:linkname firstFormat writ/test/combined.firstFormat\nvar firstFormat uint32")
 	o.replace(cluster+"/controller.go", `s\.ActiveFormat = max\(activeFormat\(s\), readByAll\(s\)\)$`, "$0; if firstFormat != 0 { s.ActiveFormat = firstFormat }")
 
+	// A cluster that begins in the previous format, to which a restore can return, runs the manifests of the previous library.
+	const manifest = "internal/kinds/apps/manifest"
+	o.declare(manifest, `
+		import ("google.golang.org/protobuf/proto"; appv1 "writ/proto/writ/app/v1")
+		//go:linkname firstFormat writ/test/combined.firstFormat
+		var firstFormat uint32
+		func ofFirstFormat(m *appv1.Manifest) *appv1.Manifest {
+			if firstFormat == 0 { return m }
+			m = proto.CloneOf(m)
+			m.FullRequests = false
+			for _, k := range m.Kinds { for _, r := range k.Requests { r.Unknown = appv1.Request_ANSWER } }
+			return m
+		}`)
+	o.replace(manifest+"/describe.go", `sortDeclarations\(m\)$`, "m = ofFirstFormat(m); $0")
+
 	const fault = "internal/base/fault"
 	o.declare(fault, "//go:linkname atPoint writ/test/combined.atPoint\nvar atPoint func(Name) error")
 	o.replace(fault+"/off.go", `^func Point\(Name\) error \{ return nil \}$`, "func Point(name Name) error { return atPoint(name) }")
