@@ -21,7 +21,7 @@ import (
 	"writ/internal/base/workerproto"
 	"writ/internal/tools/adminclient"
 	"writ/test/helpers/certs"
-	"writ/test/helpers/secured"
+	"writ/test/helpers/hashed"
 	v1 "writ/test/proto/writ/conformance/v1"
 )
 
@@ -44,7 +44,7 @@ func TestAWorkerNeedsATokenForItsKinds(t *testing.T) {
 	own, trust := authority.Issue("writ-node", time.Hour), certs.Trusting(authority)
 	cluster := nodetest.Start(t, 1, func() []entity.Definer { return nil }, func(c *node.Config) {
 		c.TLS = node.TLSConfig{Cert: write("cert", own.Cert), Key: write("key", own.Key), CA: write("ca", authority.Cert)}
-		c.GossipKey, c.Tokens = strings.Repeat("A", 32), write("tokens", string(secured.Hashed(`{`+others+`, "boxes": {"tenant": "x", "may": ["work"], "kinds": ["box"]}}`)))
+		c.GossipKey, c.Tokens = strings.Repeat("A", 32), write("tokens", string(hashed.Tokens(`{`+others+`, "boxes": {"tenant": "x", "may": ["work"], "kinds": ["box"]}}`)))
 	})
 	at := cluster.Addresses("n1")
 	line, err := App().Manifest()

@@ -12,7 +12,7 @@ import (
 
 	"writ/internal/tools/process"
 	"writ/internal/tools/process/processtest"
-	"writ/test/helpers/secured"
+	"writ/test/helpers/hashed"
 )
 
 const (
@@ -36,7 +36,7 @@ func must[T any](v T, err error) T {
 
 func tokenFile(t *testing.T) string {
 	t.Helper()
-	return file(t, string(secured.Hashed(tokens)))
+	return file(t, string(hashed.Tokens(tokens)))
 }
 
 func file(t *testing.T, text string) string {

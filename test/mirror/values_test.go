@@ -12,7 +12,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/cmd/node/node"
-	"writ/test/helpers/secured"
+	"writ/test/helpers/hashed"
 	testingv1 "writ/test/proto/writ/testing/v1"
 )
 
@@ -33,7 +33,7 @@ func orderKinds() []entity.Definer {
 
 func TestTokensValuesAndMistakes(t *testing.T) {
 	tokens := filepath.Join(t.TempDir(), "tokens.json")
-	if err := os.WriteFile(tokens, secured.Hashed(`{"admin": {"tenant": "a", "admin": true, "tenants": ["*"]},
+	if err := os.WriteFile(tokens, hashed.Tokens(`{"admin": {"tenant": "a", "admin": true, "tenants": ["*"]},
 		"one": {"tenant": "a", "may": ["read"]}, "two": {"tenant": "a", "may": ["read"], "tenants": ["c"]}}`), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -33,6 +33,7 @@ import (
 	"writ/internal/tools/process/processtest"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
+	"writ/test/helpers/hashed"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 	testingv1 "writ/test/proto/writ/testing/v1"
@@ -127,7 +128,7 @@ func issuedNow() string { return "--issued-at=" + time.Now().Format(time.RFC3339
 func withTokens(t *testing.T, tokens string) func(*node.Config) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "tokens.json")
-	noError(t, os.WriteFile(file, secured.Hashed(tokens), 0o600))
+	noError(t, os.WriteFile(file, hashed.Tokens(tokens), 0o600))
 	return func(cfg *node.Config) {
 		cfg.Tokens, cfg.GossipKey = file, base64.StdEncoding.EncodeToString(make([]byte, 32))
 	}

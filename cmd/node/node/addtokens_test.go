@@ -15,7 +15,7 @@ import (
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/test/helpers/secured"
+	"writ/test/helpers/hashed"
 	"writ/test/helpers/virtual"
 )
 
@@ -25,7 +25,7 @@ func TestAddTokens(t *testing.T) { virtual.Test(t, testAddTokens) }
 func testAddTokens(t *testing.T) {
 	tokens := filepath.Join(t.TempDir(), "tokens.json")
 	const table = `{"app": {"tenant": "acme", "tenants": ["default"]}, "new": "newcomer", "ops": {"tenant": "ops", "may": ["operate"]}%s}`
-	noError(t, os.WriteFile(tokens, secured.Hashed(fmt.Sprintf(table, "")), 0o600))
+	noError(t, os.WriteFile(tokens, hashed.Tokens(fmt.Sprintf(table, "")), 0o600))
 	hasTokens := map[string]bool{}
 	c := newCluster(t, 3, func(cfg *node.Config) {
 		cfg.GossipKey, cfg.ForgetTokens = strings.Repeat("A", 32), true
@@ -75,7 +75,7 @@ func testAddTokens(t *testing.T) {
 		t.Fatal(err)
 	}
 	const old = `, "old": "default"`
-	noError(t, os.WriteFile(tokens, secured.Hashed(fmt.Sprintf(table, old)), 0o600))
+	noError(t, os.WriteFile(tokens, hashed.Tokens(fmt.Sprintf(table, old)), 0o600))
 	restart("n1", true)
 	refused("n1", "app")
 	if !served(client.WithTenant(t.Context(), "default"), "n1", "app") {
@@ -112,7 +112,7 @@ func testAddTokens(t *testing.T) {
 	if strings.Contains(warnings(), `"default"`) {
 		t.Errorf("with a token of that tenant, the warnings are %q", warnings())
 	}
-	noError(t, os.WriteFile(tokens, secured.Hashed(fmt.Sprintf(table, "")), 0o600))
+	noError(t, os.WriteFile(tokens, hashed.Tokens(fmt.Sprintf(table, "")), 0o600))
 	if !strings.Contains(warnings(), `the tenant "default" has entities`) {
 		t.Errorf("the warnings are %q", warnings())
 	}

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"writ/cmd/node/node"
-	"writ/test/helpers/secured"
+	"writ/test/helpers/hashed"
 	"writ/test/helpers/virtual"
 )
 
@@ -18,7 +18,7 @@ func TestWhoGetsToTheConsole(t *testing.T) { virtual.Test(t, testWhoGetsToTheCon
 
 func testWhoGetsToTheConsole(t *testing.T) {
 	tokens := filepath.Join(t.TempDir(), "tokens")
-	noError(t, os.WriteFile(tokens, secured.Hashed(`{"operator": {"tenant": "default", "admin": true}, "viewer": {"tenant": "default", "may": ["view"]}, "client": "default"}`), 0o600))
+	noError(t, os.WriteFile(tokens, hashed.Tokens(`{"operator": {"tenant": "default", "admin": true}, "viewer": {"tenant": "default", "may": ["view"]}, "client": "default"}`), 0o600))
 	open := newCluster(t, 1, func(cfg *node.Config) { cfg.Web.API = "127.0.0.1:0" }).nodes["n1"]
 	guarded := newCluster(t, 1, func(cfg *node.Config) { cfg.Tokens, cfg.GossipKey = tokens, "MDEyMzQ1Njc4OWFiY2RlZg==" }).nodes["n1"].Addresses().HTTP
 	api, _ := open.WebAddresses()

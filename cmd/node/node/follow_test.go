@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"writ/cmd/node/node"
-	"writ/test/helpers/secured"
+	"writ/test/helpers/hashed"
 )
 
 // The manual's recipe for a change stream with a token misses nothing across a restart.
@@ -21,7 +21,7 @@ func TestFollowRecipe(t *testing.T) {
 	}
 	recipe, err := os.ReadFile("../../../examples/javascript/follow.mjs")
 	tokens, addr := filepath.Join(t.TempDir(), "tokens.json"), ports(t, 1)[0]
-	if err != nil || os.WriteFile(tokens, secured.Hashed(`{"t": "shop"}`), 0o600) != nil {
+	if err != nil || os.WriteFile(tokens, hashed.Tokens(`{"t": "shop"}`), 0o600) != nil {
 		t.Fatal(err)
 	}
 	c := newCluster(t, 1, func(cfg *node.Config) {

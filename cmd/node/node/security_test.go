@@ -29,7 +29,7 @@ import (
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
-	"writ/test/helpers/secured"
+	"writ/test/helpers/hashed"
 	"writ/test/helpers/virtual"
 )
 
@@ -50,7 +50,7 @@ func TestSecurity(t *testing.T) { virtual.Test(t, testSecurity) }
 
 func testSecurity(t *testing.T) {
 	g := guarded{tokens: filepath.Join(t.TempDir(), "tokens.json")}
-	noError(t, os.WriteFile(g.tokens, secured.Hashed(guardedTokens), 0o600))
+	noError(t, os.WriteFile(g.tokens, hashed.Tokens(guardedTokens), 0o600))
 	g.testCluster = newCluster(t, 3, func(cfg *node.Config) { cfg.Tokens, cfg.GossipKey, cfg.Shards = g.tokens, strings.Repeat("A", 32), 2 })
 	g.settle("authorization", "Bearer admin")
 	testGuardedAuditLog(t, g)
@@ -241,7 +241,7 @@ func testGuardedOpenStream(t *testing.T, g guarded) {
 	stream, err := catalog.Watch(reader, &writv1.WatchRequest{Kind: "account"})
 	noError(t, err)
 	noError(t, second(stream.Recv()))
-	noError(t, os.WriteFile(g.tokens, secured.Hashed(`{"shop": "shop"}`), 0o600))
+	noError(t, os.WriteFile(g.tokens, hashed.Tokens(`{"shop": "shop"}`), 0o600))
 	noError(t, g.nodes["n1"].ReloadTokens())
 	for err == nil {
 		_, err = stream.Recv()

@@ -22,7 +22,7 @@ import (
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
-	"writ/test/helpers/secured"
+	"writ/test/helpers/hashed"
 	"writ/test/helpers/virtual"
 	testingv1 "writ/test/proto/writ/testing/v1"
 )
@@ -46,7 +46,7 @@ func TestTenantsShareACluster(t *testing.T) {
 	free := make(chan struct{})
 	g := tenantCluster{guarded{tokens: filepath.Join(t.TempDir(), "tokens.json")}, sync.OnceFunc(func() { close(free) })}
 	defer g.release()
-	noError(t, os.WriteFile(g.tokens, secured.Hashed(tenantTokens), 0o600))
+	noError(t, os.WriteFile(g.tokens, hashed.Tokens(tenantTokens), 0o600))
 	g.testCluster = newCluster(t, 2, func(cfg *node.Config) {
 		cfg.Tokens, cfg.GossipKey, cfg.Shards = g.tokens, strings.Repeat("A", 32), 2
 		cfg.Kinds, cfg.Limits = append(account.Kinds(), tillKind(func() { <-free })), node.DefaultLimits()

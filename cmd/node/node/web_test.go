@@ -16,6 +16,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/cmd/node/node"
+	"writ/test/helpers/hashed"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 	testingv1 "writ/test/proto/writ/testing/v1"
@@ -176,7 +177,7 @@ func testWebCommands(t *testing.T) {
 func TestWebPorts(t *testing.T) {
 	t.Parallel()
 	tokens := filepath.Join(t.TempDir(), "tokens.json")
-	noError(t, os.WriteFile(tokens, secured.Hashed(`{"a": "first", "b": "second"}`), 0o600))
+	noError(t, os.WriteFile(tokens, hashed.Tokens(`{"a": "first", "b": "second"}`), 0o600))
 	off := []webCall{{webDeposit, webKey + "1", fiveEuros, 404, "--http-api on"}}
 	for name, tc := range map[string]struct {
 		conf        func(*node.Config)

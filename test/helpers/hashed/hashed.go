@@ -1,25 +1,27 @@
-package secured
+// Package hashed writes token tables for tests.
+package hashed
 
 import (
 	"crypto/sha256"
 	"encoding/json/jsontext"
 	"fmt"
 	"strings"
-
-	"writ/internal/api/auth"
 )
 
-// Hashed returns a token table with the hashes in place of the tokens, and in the same order. A test can then use short
+// prefix is spelled out, as in the manual, so that the test modules need none of the node's libraries.
+const prefix = "sha256:"
+
+// Tokens returns a token table with the hashes in place of the tokens, and in the same order. A test can then use short
 // tokens that name their roles. It panics unless the table is a JSON object.
-func Hashed(table string) []byte {
+func Tokens(table string) []byte {
 	dec := jsontext.NewDecoder(strings.NewReader(table))
 	var entries []string
 	_, err := dec.ReadToken()
 	for err == nil && dec.PeekKind() == '"' {
 		token, _ := dec.ReadToken() // ReadValue then fails too
 		name := token.String()
-		if !strings.HasPrefix(name, auth.HashPrefix) {
-			name = fmt.Sprintf("%s%x", auth.HashPrefix, sha256.Sum256([]byte(name)))
+		if !strings.HasPrefix(name, prefix) {
+			name = fmt.Sprintf("%s%x", prefix, sha256.Sum256([]byte(name)))
 		}
 		var value jsontext.Value
 		value, err = dec.ReadValue()
