@@ -60,6 +60,13 @@ func (r release) changed(random *rand.Rand) release {
 	return r
 }
 
+// shortens reports whether next keeps entities, journal entries or keys for less time, or fewer of them.
+func (r release) shortens(next release) bool {
+	less := func(was, is int64) bool { return is != 0 && (was == 0 || is < was) } // 0 is no limit
+	return less(int64(r.RetainLast), int64(next.RetainLast)) || less(int64(r.RetainFor), int64(next.RetainFor)) ||
+		less(int64(r.ExpireIdle), int64(next.ExpireIdle)) || less(int64(r.Window), int64(next.Window))
+}
+
 func (r release) kinds() []entity.Definer {
 	if r.NewState {
 		return []entity.Definer{box[*uint64Message, *int64Message](r)}
@@ -275,8 +282,10 @@ func TestCheckPredictsWhatADeployDoes(t *testing.T) {
 		lost := func(got, want observed) bool {
 			return got.state < want.state || got.table < want.table || got.entries < want.entries
 		}
-		risky := lost(got.later, want.later) || lost(got.rolledBack, want.rolledBack) || got.retriedLater && !want.retriedLater
-		if len(unchanged.Changes) > 0 || harmed != breaks || risky && len(report.Changes) == 0 {
+		lostLater := lost(got.later, want.later) || got.retriedLater && !want.retriedLater
+		risky := lostLater || lost(got.rolledBack, want.rolledBack)
+		missed := (harmed || lostLater) && !breaks || risky && len(report.Changes) == 0
+		if len(unchanged.Changes) > 0 || missed || breaks && !harmed && !old.shortens(next) {
 			t.Errorf("seed %d: from %+v\nvia %+v\nto %+v\ngot %+v\nwithout the change %+v\nreport %v", seed, first, old, next, got, want, report.Changes)
 		}
 		verdicts[fmt.Sprintf("harmed=%v risky=%v", harmed, risky || harmed)]++

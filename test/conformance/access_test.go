@@ -101,7 +101,7 @@ func TestAWorkerNeedsATokenForItsKinds(t *testing.T) {
 	start("boxes")
 	must(call(ctx, c))
 
-	write("tokens", `{`+others+`}`)
+	write("tokens", string(hashed.Tokens(`{`+others+`}`)))
 	must(cluster.Node("n1").ReloadTokens())
 	awaitWorkers(1)
 }

@@ -85,9 +85,9 @@ func TestRenewals(t *testing.T) {
 	}
 	work := []secured.Role{secured.Work}
 	credentials := secured.New(t, secured.Options{Tokens: map[string]secured.Entry{
-		"of-another-tenant": {Tenant: "other", May: work},
-		"of-the-pipeline":   {Tenant: secured.Tenant, May: []secured.Role{secured.Deploy, secured.View}},
-		"for-other-kinds":   {Tenant: secured.Tenant, May: work, Kinds: []string{"other"}},
+		"of-another-tenant":      {Tenant: "other", May: work},
+		"of-the-deploy-pipeline": {Tenant: secured.Tenant, May: []secured.Role{secured.Deploy, secured.View}},
+		"for-the-other-kinds":    {Tenant: secured.Tenant, May: work, Kinds: []string{"other"}},
 	}})
 	credentials.Expect("reason=UNAUTHENTICATED")
 	c := credentials.Start(t, 1, func() []entity.Definer { return nil })
@@ -95,7 +95,7 @@ func TestRenewals(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	deploy(t, adminclient.Config{Addresses: []string{c.Addresses("n1").GRPC}, Token: "of-the-pipeline", TLS: credentials.TLS()}, line)
+	deploy(t, adminclient.Config{Addresses: []string{c.Addresses("n1").GRPC}, Token: "of-the-deploy-pipeline", TLS: credentials.TLS()}, line)
 	hash, first := manifest.Hash(line), credentials.Token(secured.Work)
 
 	t.Run("another tenant", func(t *testing.T) {
@@ -109,7 +109,7 @@ func TestRenewals(t *testing.T) {
 		w.await(workerproto.Bye, `"work"`)
 	})
 	t.Run("fewer kinds", func(t *testing.T) {
-		connectWorker(t, c, hash, first).replace("for-other-kinds")
+		connectWorker(t, c, hash, first).replace("for-the-other-kinds")
 		awaitNotYet(t, credentials.Client(c.Addresses("n1").GRPC), "WORKER", func(ctx context.Context, c *client.Client) error {
 			_, _, err := client.Call(ctx, c, add, "a", "key", &v1.Add{N: 1})
 			return err
@@ -117,12 +117,12 @@ func TestRenewals(t *testing.T) {
 	})
 	t.Run("a token that the node learns later", func(t *testing.T) {
 		late := "late" + strings.Repeat(`"`, bearer.MaxBytes-len("late"))
-		c.AddToken("early", secured.Entry{Tenant: secured.Tenant, May: work})
-		w := connectWorker(t, c, hash, "early")
+		c.AddToken("the-earlier-token", secured.Entry{Tenant: secured.Tenant, May: work})
+		w := connectWorker(t, c, hash, "the-earlier-token")
 		w.renew(late)
 		w.await(workerproto.Ping, "not recognized")
 		c.AddToken(late, secured.Entry{Tenant: secured.Tenant, May: work})
-		c.RemoveTokens("early")
+		c.RemoveTokens("the-earlier-token")
 		w.await(workerproto.Ping, "")
 		c.RemoveTokens("late")
 		w.renew("unknown")

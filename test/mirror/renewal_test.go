@@ -28,7 +28,7 @@ func TestTheMirrorAndAWatchFollowTheirTokenFile(t *testing.T) {
 	w.at = cluster.Addresses("n1")
 	dir := t.TempDir()
 	issue := func(n int) {
-		token := "token" + strconv.Itoa(n)
+		token := "the-readers-token" + strconv.Itoa(n)
 		cluster.AddToken(token, secured.Entry{Tenant: secured.Tenant, May: []secured.Role{secured.Read}})
 		w.must(os.WriteFile(filepath.Join(dir, "new"), []byte(token), 0o600))
 		w.must(os.Rename(filepath.Join(dir, "new"), filepath.Join(dir, "token")))
@@ -54,7 +54,7 @@ func TestTheMirrorAndAWatchFollowTheirTokenFile(t *testing.T) {
 		w.await(strconv.Itoa(n+1), "SELECT count(*) FROM mirror.account")
 		wait.Until(t, "the watch prints "+id, func() bool { return strings.Contains(watch(), id) })
 		issue(n + 1)
-		cluster.RemoveTokens("token" + strconv.Itoa(n))
+		cluster.RemoveTokens("the-readers-token" + strconv.Itoa(n))
 	}
 	if strings.Contains(mirror(), "trying again") {
 		t.Errorf("the mirror has failed:\n%s", mirror())
@@ -62,7 +62,7 @@ func TestTheMirrorAndAWatchFollowTheirTokenFile(t *testing.T) {
 
 	// With a token of another tenant, the mirror must not replace its rows.
 	w.credentials.Expect("reason=DENIED")
-	cluster.AddToken("token3", secured.Entry{Tenant: "globex", May: []secured.Role{secured.Read}})
+	cluster.AddToken("the-readers-token3", secured.Entry{Tenant: "globex", May: []secured.Role{secured.Read}})
 	if mirrorProcess.Wait().Success() || !strings.Contains(mirror(), `now acts for the tenant "globex"`) {
 		t.Errorf("the mirror has ended with:\n%s", mirror())
 	}
