@@ -48,7 +48,7 @@ func TestRehearsalLeavesTheTablesOfARunningMirror(t *testing.T) {
 	t.Log("a cluster that has a table already keeps writing it")
 	rehearsal.expectOnce(0, "", "--kind", "account", "--schema", "other")
 	w.db.Query(t, "UPDATE other._cursors SET complete_at = NULL; "+moveAccounts)
-	rehearsal.expectOnce(1, "another mirror writes", "--timeout", "1s")
+	rehearsal.expectOnce(1, "has not replaced that", "--timeout", "1s")
 	w.expect("t", "SELECT complete_at IS NOT NULL FROM mirror._status WHERE kind = 'account'")
 	w.expect("late", "SELECT id FROM mirror.order")
 }

@@ -74,7 +74,7 @@ func (f *follower) run(ctx context.Context) error {
 			continue
 		}
 		f.status.fail(err)
-		if !errors.Is(err, errOwned) { // the row is the other mirror's
+		if !errors.Is(err, errOwned) && !errors.Is(err, errUnresumed) { // the row is the other mirror's
 			f.db.noteError(ctx, f.name, err)
 		}
 		if errors.Is(err, errTaken) && (f.cfg.Once || (!f.failures.worked && f.allFailWith(errTaken))) {

@@ -23,7 +23,11 @@ const watchReads = 40
 // verdictLifetime is how long a table counts as abandoned. After that, its mirror may be back, and unable to write.
 const verdictLifetime = abandonedAfter / 2
 
-var errOwned = errors.New("another mirror writes this table")
+var (
+	errOwned = errors.New("another mirror writes this table")
+	// errUnresumed differs from errOwned in that it also holds while the table's mirror is stopped.
+	errUnresumed = errors.New("this table was written")
+)
 
 // ownership says which cluster has written a table last.
 type ownership struct {
@@ -152,7 +156,7 @@ func owned(from origin, cursor string) error {
 
 func unresumed(from origin, cursor string) error {
 	return fmt.Errorf(`%w from the cluster %s, and the restored cluster %s has not replaced that: choose another --schema for a rehearsal, or run "writ cluster resume"`,
-		errOwned, query.ClusterOf(cursor), from.id())
+		errUnresumed, query.ClusterOf(cursor), from.id())
 }
 
 // heartbeat shows that this mirror reaches its cluster, on those of its tables that do not commit, as behind a lock.
