@@ -1,5 +1,6 @@
 """Runs "writ dev" from an interactive shell, and closes its terminal."""
 
+import ctypes
 import json
 import os
 import pty
@@ -11,6 +12,8 @@ import unittest
 from pathlib import Path
 
 DEV = '"$PROGRAM" dev --nodes 1 --shards 1 --base-port 0 --ready-file ready.json'
+# The system call's number. Python lacks os.pidfd_open if it was built with old kernel headers.
+PIDFD_OPEN = 434
 
 
 class Terminal(unittest.TestCase):
@@ -29,15 +32,17 @@ class Terminal(unittest.TestCase):
             self.assertLess(time.monotonic(), deadline)
             if select.select([master], [], [], 0.1)[0]:
                 print(self.terminal.read(4096))
-        self.dev = os.pidfd_open(json.loads(ready.read_text())["nodes"][0]["pid"])
-        self.addCleanup(lambda: self.exits_within(0) or signal.pidfd_send_signal(self.dev, signal.SIGKILL))
+        self.pid = json.loads(ready.read_text())["nodes"][0]["pid"]
+        self.dev = ctypes.CDLL(None).syscall(PIDFD_OPEN, self.pid, 0)
+        self.assertGreaterEqual(self.dev, 0)
+        self.addCleanup(lambda: self.exits_within(0) or os.kill(self.pid, signal.SIGKILL))
 
     def exits_within(self, seconds):
         return bool(select.select([self.dev], [], [], seconds)[0])
 
     def test_survives_a_reload_but_not_its_terminal(self):
         self.start(DEV)
-        signal.pidfd_send_signal(self.dev, signal.SIGHUP)
+        os.kill(self.pid, signal.SIGHUP)
         self.assertFalse(self.exits_within(4))
         self.terminal.close()
         self.assertTrue(self.exits_within(60))
