@@ -10,6 +10,7 @@ import (
 
 	"writ/actors/client"
 	"writ/internal/base/commandjson"
+	"writ/internal/base/util/preview"
 	"writ/internal/kinds/stored"
 )
 
@@ -53,7 +54,8 @@ func KeyUsed(ctx context.Context, cl *client.Client, kind, id, key string, comma
 		return false, err
 	}
 	// Only the entity knows whether the schema has changed since. An unreadable payload asks that, and cannot be executed.
-	_, err := cl.Submit(ctx, kind, id, key, stored.Unreadable(name), client.SubmitOptions{IssuedAt: issued, NoWait: true})
+	never := client.SubmitOptions{IssuedAt: issued, IfVersion: new(preview.UnreachableVersion), NoWait: true}
+	_, err := cl.Submit(ctx, kind, id, key, stored.Unreadable(name), never)
 	e, failed := errors.AsType[*client.Error](err)
 	return !failed || e.Reason != client.ReasonInvalid, nil
 }
