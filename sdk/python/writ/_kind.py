@@ -61,11 +61,17 @@ def seconds(duration: timedelta | None) -> str:
     return f"{(duration or timedelta()).total_seconds():.6f}s"
 
 
+_UPGRADE_STEPS = {
+    "strict": "remove the option, run your tests, and correct the handlers that fail",
+    "apply_validators": "remove the option, and the validators that must not apply",
+    "plain_decimals": "remove the option, and let the receivers accept decimals without an exponent",
+}
+
+
 def check_always_on(option: str, value: object) -> None:
     """Refuses to turn off what every app does."""
     if not value:
-        advice = 'remove the option, and follow "Before you upgrade" in the changelog of 0.14.0'
-        raise ValueError(f"{option} can no longer be turned off: {advice}")
+        raise ValueError(f"{option} can no longer be turned off: {_UPGRADE_STEPS[option]}")
 
 
 def _settings(settings: Mapping[str, object] | None) -> str:
