@@ -3,10 +3,10 @@ package server
 import (
 	"context"
 	"crypto/rand"
+	"maps"
 	"slices"
 	"sync"
 	"time"
-	"maps"
 
 	"writ/actors/entity"
 	"writ/internal/base/format"
