@@ -88,7 +88,8 @@ func readChunks(chunks *boltcheck.Bucket, reference []byte) ([]byte, error) {
 		if uint64(len(body)) != min(chunkSize, size-uint64(len(value))) {
 			return nil, errMalformed
 		}
-		if value, n = append(value, body...), n+1; uint64(len(value)) == size {
+		value, n = append(value, body...), n+1
+		if uint64(len(value)) == size {
 			return value, nil
 		}
 	}
