@@ -19,14 +19,17 @@ from pages import Pages
 
 
 def embed_search(site: Path) -> None:
-    """Puts the search index and its worker into a script, because a page under file:// cannot fetch them."""
+    """Puts the search index and its worker into scripts, because a page under file:// cannot fetch them."""
     path = site / "search/search_index.json"
     index = json.loads(path.read_text())
     index["docs"] = [entry for entry in index["docs"] if not entry["location"].startswith("code/")]
     (worker,) = site.glob("assets/javascripts/workers/search.*.js")
+    path.write_text(json.dumps(index))
+    path.with_suffix(".js").write_text(f"var __index = {json.dumps(index)};\n")  # the theme loads this by itself
     path.with_name("offline.js").write_text(
-        f"var __search = {{index: Promise.resolve({json.dumps(index)}),\n"
-        f"  worker: URL.createObjectURL(new Blob([{json.dumps(worker.read_text())}]))}};\n"
+        '{ const config = document.getElementById("__config");\n'
+        f"  const search = URL.createObjectURL(new Blob([{json.dumps(worker.read_text())}]));\n"
+        "  config.textContent = JSON.stringify({ ...JSON.parse(config.textContent), search }); }\n"
     )
 
 

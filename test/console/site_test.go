@@ -30,6 +30,7 @@ func TestManualSite(t *testing.T) {
 
 	b.holds("the diagram is drawn", `document.querySelector(".diagram img").naturalWidth > 300`)
 	b.page.Timeout(waitLimit).MustElementR(".tabbed-labels label", "Python").MustClick()
+	b.page.MustEval(`() => { shownHash = location.hash }`) // the theme puts the tab into the address, without an event
 	look("tabs")
 
 	b.page.MustNavigate("file://" + site + "/guides/timers.html").MustWaitLoad()
