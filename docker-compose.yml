@@ -94,6 +94,7 @@ services:
       - 127.0.0.1:7430:7430
   postgres:
     profiles: [mirror]
+    # A newer major version cannot open an existing volume.
     image: ${WRIT_POSTGRES_IMAGE:-postgres:15}
     restart: unless-stopped
     environment:
