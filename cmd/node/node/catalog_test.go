@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -208,6 +209,76 @@ func testCatalogFollowsTheProgram(t *testing.T) {
 	counts("x", 1)
 	counts("xa", 1198)
 	c.audit()
+}
+
+func TestChangedIndexFunctionRebuildsItsIndex(t *testing.T) {
+	virtual.Test(t, testChangedIndexFunctionRebuildsItsIndex)
+}
+
+// The two functions differ for so few entities that no sample finds one.
+func testChangedIndexFunctionRebuildsItsIndex(t *testing.T) {
+	var calls atomic.Int64
+	binary := func(build, rare string) func(*node.Config) {
+		return func(cfg *node.Config) {
+			cfg.Shards = 1
+			node.SetBuild(cfg, build)
+			withMemos(func(s memo) string {
+				calls.Add(1)
+				return strings.Replace(s.GetText(), "rare", rare, 1)
+			})(cfg)
+		}
+	}
+	const entities = 500
+	c, rare := newCluster(t, 3, binary("first", "old")), []string{"z-near-the-end", "z-the-very-last"}
+	restart := func(conf func(*node.Config), names ...string) {
+		c.conf = conf
+		for _, name := range names {
+			noError(t, c.nodes[name].Stop(t.Context()))
+			delete(c.nodes, name)
+			c.restart(name)
+		}
+	}
+	// readsAll reports whether the nodes read all entities while f runs, or soon afterwards.
+	readsAll := func(f func()) bool {
+		calls.Store(0)
+		f()
+		time.Sleep(70 * time.Second)
+		return calls.Load() >= entities
+	}
+	wantRare := func(value string) {
+		t.Helper()
+		wantListed(t, c.client(), client.ListOptions{Index: "text", Value: value}, rare...)
+	}
+	writeMemos(t, c.client(), "usual", memoIDs(entities)...)
+	writeMemos(t, c.client(), "rare", rare...)
+
+	restart(binary("second", "new"), "n1")
+	if readsAll(func() { restart(c.conf, "n2") }) {
+		t.Error("the index was compared in the middle of an upgrade")
+	}
+	wantRare("old")
+	readsAll(func() { restart(c.conf, "n3") })
+	wantRare("new")
+
+	// Each node compares the shard when it first leads it, and never again.
+	var comparisons int
+	for _, name := range slices.Repeat([]string{"n1", "n2", "n3"}, 3) {
+		if readsAll(func() { restart(c.conf, name) }) {
+			comparisons++
+		}
+	}
+	if comparisons > 2 {
+		t.Errorf("nine restarts with the same binary have read all entities %d times", comparisons)
+	}
+
+	// A node that comes back with the first binary may lead the shard, and store its own values.
+	restart(binary("first", "old"), "n1")
+	if !readsAll(func() { restart(binary("second", "new"), "n1") }) {
+		t.Error("the index was not compared after another binary had run")
+	}
+
+	readsAll(func() { restart(binary("first", "old"), "n1", "n2", "n3") })
+	wantRare("old")
 }
 
 func TestCatalogStreamResumes(t *testing.T) { virtual.Test(t, testCatalogStreamResumes) }

@@ -102,6 +102,8 @@ type Config struct {
 	// made no sampling decision.
 	TraceRatio float64
 	Logger     *slog.Logger
+
+	build string // replaces the binary's identity in tests
 }
 
 const (

@@ -42,6 +42,9 @@ func (n *Node) TenantLoad() prometheus.Collector { return telemetry.TenantLoad{T
 // SetJoinSize changes verify.Config.JoinSize between two audits.
 func (n *Node) SetJoinSize(size int) { n.auditor.JoinSize = size }
 
+// SetBuild makes a node pass for another binary.
+func SetBuild(c *Config, build string) { c.build = build }
+
 // Tasks returns the node's scheduler.
 func (n *Node) Tasks() *task.Runner { return n.local.Tasks }
 

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -153,6 +154,7 @@ func Start(starting context.Context, cfg Config) (*Node, error) {
 	n.wg.Go(func() { n.sources.Run(ctx) })
 	n.wg.Go(func() { n.jobs.Run(ctx) })
 	n.wg.Go(func() { n.catalog.Run(ctx) })
+	n.wg.Go(func() { n.compareIndexes(ctx) })
 	n.wg.Go(func() { n.catalog.RunJournals(ctx) })
 	n.wg.Go(func() { n.auditor.Run(ctx, cfg.AuditInterval) })
 	n.wg.Go(func() { n.keyWatch.Run(ctx) })
@@ -259,7 +261,7 @@ func (n *Node) openGossip(ctx context.Context) (err error) {
 		Self: membership.Member{
 			Name: n.cfg.ID, Incarnation: n.local.Identity.Incarnation(), ClusterID: clusterID, Zone: n.cfg.Zone,
 			GRPC: n.advertised(n.listeners.grpc), HTTP: n.advertised(n.listeners.http), Raft: n.advertised(n.listeners.raft),
-			API: n.advertisedAPI(), Build: system.Build(),
+			API: n.advertisedAPI(), Build: cmp.Or(n.cfg.build, system.Build()),
 		},
 		Cluster: n.cfg.Cluster, Keys: n.keys.Ring(), Bind: n.cfg.Gossip, Advertise: advertise, Join: n.cfg.Join,
 		Clocks: n.local.Clocks, Logger: n.log,
