@@ -106,6 +106,33 @@ func TestFastClockCausesNoDuplicateAfterARestore(t *testing.T) {
 	})
 }
 
+func TestForcedRecoveryInterruptsTheJobsThatItMayHaveCut(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		oldDir, dir := t.TempDir(), t.TempDir()
+		old := operate(t, 1, account.Kinds, on(oldDir), func(cfg *node.Config) { cfg.Shards = 2 })
+		changeAllShards := func(key string) {
+			for _, id := range strings.Fields("a b c d e f g h") {
+				old.try(strings.Replace(depositWithKey, "alice", id, 1), key).says(t, 0, "executed")
+			}
+		}
+		const job = `entities send --kind account --prefix a --command Deposit --data {"amount_minor":5,"currency":"EUR"} --name`
+		changeAllShards("before")
+		old.try(job, "early").says(t, 0)
+		pause.For(t.Context(), time.Second)
+		changeAllShards("between")
+		pause.For(t.Context(), time.Second)
+		old.try(job, "late").says(t, 0)
+		old.Kill("n1")
+
+		call(t, "cluster", "recover", oldDir, "--id", "n1", "--dir", dir, "--yes").says(t, 0)
+		r := operate(t, 1, account.Kinds, on(dir))
+		r.writ("cluster", "resume")
+		r.try("jobs show early --json").says(t, 0, "DONE")
+		r.try(job, "late").says(t, exitcode.Unknown, "interrupted")
+		r.try(job, "new").says(t, 0)
+	})
+}
+
 func TestResumeCanHoldOverdueTimers(t *testing.T) {
 	virtual.Test(t, func(t *testing.T) {
 		const order entity.Name[*testingv1.Told] = "order"

@@ -168,6 +168,18 @@ func (r *Report) addWaiting(kind string, events uint64) {
 	}
 }
 
+// completeUntil returns the field complete_until of the restore: the time up to which all shards have their commands.
+func (r *Report) completeUntil() int64 {
+	if !r.Forced {
+		return 0
+	}
+	oldest := slices.MinFunc(r.Shards, func(a, b ShardReport) int { return a.LastCommand.Compare(b.LastCommand) }).LastCommand
+	if oldest.IsZero() {
+		return 1
+	}
+	return oldest.UnixNano()
+}
+
 // timersPage is the number of timers that are read at a time.
 const timersPage = 1000
 

@@ -135,6 +135,7 @@ func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
 	}
 	lineage.Latest(state).AppliedSurplus = &r.appliedSurplus
 	lineage.Latest(state).UncountedEvents = r.uncountedEvents
+	lineage.Latest(state).CompleteUntil = r.completeUntil()
 	lineage.RecordLosses(state, r.losses(), r.LanesMayBeIncomplete)
 	r.Done, r.Node, r.ClusterID, r.Epoch = true, c.Node, state.GetClusterId(), lineage.Latest(state).GetEpoch()
 	c.Progress("writing the data directory", 0, 0)

@@ -69,8 +69,11 @@ type Restore struct {
 	FormerNodes uint32 `protobuf:"varint,18,opt,name=former_nodes,json=formerNodes,proto3" json:"former_nodes,omitempty"`
 	// The timers wait for an operator, even if lanes and sources have caught up.
 	OperatorHoldsTimers bool `protobuf:"varint,19,opt,name=operator_holds_timers,json=operatorHoldsTimers,proto3" json:"operator_holds_timers,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// After a forced recovery, the earliest of the shards' last commands, in Unix nanoseconds, or 1 if a shard has none.
+	// It is 0 after a restore, and if release 0.13.0 or an earlier one has recovered the cluster.
+	CompleteUntil int64 `protobuf:"varint,20,opt,name=complete_until,json=completeUntil,proto3" json:"complete_until,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Restore) Reset() {
@@ -234,6 +237,13 @@ func (x *Restore) GetOperatorHoldsTimers() bool {
 		return x.OperatorHoldsTimers
 	}
 	return false
+}
+
+func (x *Restore) GetCompleteUntil() int64 {
+	if x != nil {
+		return x.CompleteUntil
+	}
+	return 0
 }
 
 // LaneLosses names the lanes whose two ends one restore or recovery has taken from different moments.
@@ -526,7 +536,7 @@ var File_writ_node_v1_restore_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_restore_proto_rawDesc = "" +
 	"\n" +
-	"\x1awrit/node/v1/restore.proto\x12\fwrit.node.v1\"\x8b\a\n" +
+	"\x1awrit/node/v1/restore.proto\x12\fwrit.node.v1\"\xb2\a\n" +
 	"\aRestore\x12*\n" +
 	"\x11former_cluster_id\x18\x01 \x01(\tR\x0fformerClusterId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x15\n" +
@@ -552,7 +562,8 @@ const file_writ_node_v1_restore_proto_rawDesc = "" +
 	"\x06losses\x18\x10 \x03(\v2\x18.writ.node.v1.LaneLossesR\x06losses\x12'\n" +
 	"\x0frefuses_clients\x18\x11 \x01(\bR\x0erefusesClients\x12!\n" +
 	"\fformer_nodes\x18\x12 \x01(\rR\vformerNodes\x122\n" +
-	"\x15operator_holds_timers\x18\x13 \x01(\bR\x13operatorHoldsTimers\x1a8\n" +
+	"\x15operator_holds_timers\x18\x13 \x01(\bR\x13operatorHoldsTimers\x12%\n" +
+	"\x0ecomplete_until\x18\x14 \x01(\x03R\rcompleteUntil\x1a8\n" +
 	"\n" +
 	"SinksEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
