@@ -19,6 +19,7 @@ import (
 	"writ/connectors"
 	"writ/internal/base/platform/socket"
 	"writ/internal/base/util/pause"
+	"writ/internal/base/util/plaintext"
 )
 
 // Client obtains and caches OAuth access tokens. Its exported fields are decoded from a connector's "oauth"
@@ -191,7 +192,7 @@ func (c *Client) request(ctx context.Context, g *grant, secrets connectors.Secre
 		config.RootCAs = system
 	}
 	client := &http.Client{
-		Transport:     &http.Transport{Proxy: http.ProxyFromEnvironment, DialContext: socket.DialHTTP, TLSClientConfig: config, DisableKeepAlives: true},
+		Transport:     &http.Transport{Proxy: plaintext.Proxy, DialContext: socket.DialHTTP, TLSClientConfig: config, DisableKeepAlives: true},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	flow := clientcredentials.Config{ClientID: g.id, ClientSecret: g.secret, AuthStyle: g.style, TokenURL: c.TokenURL, Scopes: c.Scopes, EndpointParams: url.Values{}}

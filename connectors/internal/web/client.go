@@ -21,6 +21,7 @@ import (
 	"writ/connectors/internal/retryafter"
 	"writ/internal/base/entityext"
 	"writ/internal/base/platform/socket"
+	"writ/internal/base/util/plaintext"
 )
 
 // A request that crosses the server's close is in doubt, so these times are shorter than those of any usual server. A TLS
@@ -68,7 +69,7 @@ func (c *Client) current(secure bool) (*http.Transport, error) {
 
 func (c *Client) newTransport(config *tls.Config, idle time.Duration) *http.Transport {
 	return &http.Transport{
-		Proxy: http.ProxyFromEnvironment,
+		Proxy: plaintext.Proxy,
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 			return socket.Dialer{Timeout: socket.ConnectTimeout}.Dial(ctx, address)
 		},

@@ -1,4 +1,5 @@
 import { RetryBudget } from "./budget.js";
+import { mayUseProxy } from "./dispatchers.js";
 import { process } from "./node.js";
 import type { TokenTenant } from "./tenant.js";
 import { fetchWith } from "./tls.js";
@@ -29,6 +30,7 @@ export class Cluster {
   lookup: Promise<void> | undefined;
   private readonly guardsToken: boolean;
   private readonly hasOwnFetch: boolean;
+  private readonly direct = { http: fetchWith({}, "http"), https: fetchWith({}) };
   /** Set once the caller's fetch seems to choose each request's token or tenant. One call then says nothing about the next. */
   private tenantVaries = false;
 
@@ -52,7 +54,7 @@ export class Cluster {
     if (tenant === "") throw new TypeError("the tenant is empty: name one, or leave it out for the token's own");
     if (tenant !== undefined) this.headers["Writ-Tenant"] = encodeURIComponent(tenant);
     this.timeoutMs = timeoutMs ?? 60_000;
-    this.fetch = tls ? fetchWith(tls) : (url, init) => (ownFetch ?? fetch)(url, init); // browsers refuse fetch as a method of ours
+    this.fetch = tls ? fetchWith(tls) : (url, init) => (ownFetch ?? this.fetchFor(String(url)))(url, init); // browsers refuse fetch as a method of ours
     this.hasOwnFetch = Boolean(ownFetch);
     this.preferred = Math.floor(Math.random() * this.nodes.length);
   }
@@ -60,11 +62,13 @@ export class Cluster {
   /** Throws if others could read the token on its way to a node. */
   checkPrivate(url: string): void {
     if (!this.guardsToken) return;
-    const { protocol, hostname } = new URL(url);
-    if (LOOPBACK.test(hostname)) return;
-    const unverified = !("Deno" in globalThis) && process?.env?.NODE_TLS_REJECT_UNAUTHORIZED === "0"; // Deno asks for permission to read it
-    const fix = protocol === "http:" ? "write https://" : unverified && "unset NODE_TLS_REJECT_UNAUTHORIZED";
+    const fix = !LOOPBACK.test(new URL(url).hostname) && missingProtection(url);
     if (fix) throw new TypeError(`the token would be sent to ${url} without verified TLS: ${fix}, or give the option insecure (for a worker, also WRIT_INSECURE=1)`);
+  }
+
+  /** Returns the global fetch, unless a proxy could read a token that is meant to stay on this machine. */
+  private fetchFor(url: string): typeof fetch {
+    return this.guardsToken && missingProtection(url) && mayUseProxy() ? this.direct[url.startsWith("http:") ? "http" : "https"] : fetch;
   }
 
   /** Remembers the tenant that a node has named for a token. */
@@ -74,6 +78,12 @@ export class Cluster {
     this.tenantVaries ||= this.hasOwnFetch && (!token || moved);
     this.ownTenant = this.tenantVaries ? undefined : { token, tenant };
   }
+}
+
+/** Returns how to get verified TLS for a URL, or false if it has that. */
+function missingProtection(url: string): string | false {
+  if (url.startsWith("http:")) return "write https://";
+  return !("Deno" in globalThis) && process?.env?.NODE_TLS_REJECT_UNAUTHORIZED === "0" && "unset NODE_TLS_REJECT_UNAUTHORIZED"; // Deno asks for permission to read it
 }
 
 /** Returns text if it can be sent in a header. The error never repeats it, because it may be secret. */

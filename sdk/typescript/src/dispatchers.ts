@@ -1,7 +1,7 @@
 /** Adapts the dispatchers that send the requests of fetch in Node.js. */
 import { dial } from "./dial.js";
 import { causesOf } from "./failure.js";
-import { type Socket, tryLoad } from "./node.js";
+import { type Socket, process, tryLoad } from "./node.js";
 
 export interface Dispatcher {
   dispatch(options: object, handler: Handler): boolean;
@@ -58,6 +58,14 @@ function isDefault(dispatcher: Dispatcher): boolean {
   const options = symbolField(direct, "options"), factory = symbolField(direct, "factory");
   if (!options || typeof factory !== "function" || factory.name !== "defaultFactory") return false;
   return Object.values(options).every((value) => value === undefined || value === Infinity);
+}
+
+/** Reports whether the global fetch may hand a request to a proxy. Unlike browsers, these runtimes do that for loopback too. */
+export function mayUseProxy(): boolean {
+  const { Bun, Deno } = globalThis as { Bun?: object; Deno?: { permissions: { querySync(what: object): { state: string } } } };
+  if (!Bun && !Deno) return globals()[VERSION_2]?.constructor?.name.endsWith("ProxyAgent") ?? false;
+  const unreadable = (variable: string) => Deno && Deno.permissions.querySync({ name: "env", variable }).state !== "granted";
+  return ["http_proxy", "https_proxy", "all_proxy"].flatMap((name) => [name, name.toUpperCase()]).some((name) => unreadable(name) || process.env[name]);
 }
 
 /** Whether a request goes to a node, or to a sink function's receiver. */

@@ -59,18 +59,21 @@ function holdsCertificates({ X509Certificate }: Modules["crypto"], pem = ""): bo
   }
 }
 
-/** Returns as much of fetch as a client needs. That of Node.js reads its authorities only when the process starts. */
-export function fetchWith(files: TlsFiles): typeof fetch {
+/**
+ * Returns as much of fetch as a client needs, for one scheme. It uses no proxy, and follows the files, whereas the fetch
+ * of Node.js reads its authorities only when the process starts.
+ */
+export function fetchWith(files: TlsFiles, scheme: "http" | "https" = "https"): typeof fetch {
   let current: (() => TlsOptions) | undefined, agent: Agent | undefined;
   return async (url, { method, headers, body, signal } = {}) => {
-    const https = load("https");
+    const http = load(scheme);
     try {
       current ??= followFiles(files);
     } catch (error) {
       throw failure(Object.assign(new Error(String(error)), { code: "CERT_FILE_UNREADABLE" }));
     }
-    const pool = (agent ??= newAgent(https));
-    const request = https.request(String(url), { method, headers: headers as Record<string, string>, signal, agent: pool, ...current() });
+    const pool = (agent ??= newAgent(http, scheme === "https"));
+    const request = http.request(String(url), { method, headers: headers as Record<string, string>, signal, agent: pool, ...current() });
     return new Promise((resolve, reject) => {
       let answered = false, peer: [string | undefined, number | undefined] | undefined;
       request.on("socket", (socket) => (peer = [socket.remoteAddress, socket.remotePort]));
@@ -103,10 +106,10 @@ export function fetchWith(files: TlsFiles): typeof fetch {
   };
 }
 
-function newAgent(https: Modules["https"]): Agent {
-  const agent = new https.Agent({ keepAlive: true, timeout: IDLE_MS });
+function newAgent(http: Modules["http"], secure: boolean): Agent {
+  const agent = new http.Agent({ keepAlive: true, timeout: IDLE_MS });
   agent.createConnection = (options, done) => {
-    const tls = { ...options, path: undefined, signal: undefined, timeout: undefined };
+    const tls = secure ? { ...options, path: undefined, signal: undefined, timeout: undefined } : undefined;
     dial(options.host, Number(options.port), tls).then((socket) => done(null, socket), done);
   };
   return agent;

@@ -1,7 +1,7 @@
 // A token travels only where nobody else can read it, and its commands go to one tenant.
 import { deepEqual, equal, ok, rejects, throws } from "node:assert/strict";
 import { once } from "node:events";
-import { createServer } from "node:http";
+import { createServer, setGlobalProxyFromEnv } from "node:http";
 import { test } from "node:test";
 import { App, Client, NotExecutedError, OutcomeUnknownError } from "writ";
 import { encodeFrame } from "../dist/link.js";
@@ -76,6 +76,17 @@ async function tenantNode(t, tenant, ...faults) {
 
 const clientOf = ({ url }, options) => new Client({ nodes: [url], token: "secret", ...options });
 const send = (client, options) => client.submit("account", "a", "Deposit", {}, options);
+
+test("a token for loopback does not go through a proxy", async (t) => {
+  const node = await tenantNode(t, "süd"), proxy = await tenantNode(t, "süd");
+  t.after(setGlobalProxyFromEnv({ http_proxy: proxy.url }));
+  await send(clientOf(node));
+  deepEqual([node.log, proxy.log], [["GET", "POST süd"], []]);
+
+  await send(clientOf(node, { token: undefined }));
+  await send(clientOf(node, { insecure: true }));
+  deepEqual([node.log.length, proxy.log], [2, ["POST", "GET", "POST süd"]]);
+});
 
 test("a client learns its tenant once, before its first command", async (t) => {
   for (const faults of [[], [404], ["no header"], ["drop", 502]]) {

@@ -5,6 +5,8 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net"
+	"net/http"
+	"net/url"
 	"strings"
 )
 
@@ -12,6 +14,14 @@ import (
 // name, because the answer could differ when the connection is made.
 func IsLoopback(host string) bool {
 	return strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
+}
+
+// Proxy is like [http.ProxyFromEnvironment], which would send "LOCALHOST" to the proxy although [IsLoopback] accepts it.
+func Proxy(req *http.Request) (*url.URL, error) {
+	if IsLoopback(req.URL.Hostname()) {
+		return nil, nil //nolint:nilnil // no proxy
+	}
+	return http.ProxyFromEnvironment(req)
 }
 
 // Verifies reports whether a connection with the given configuration checks who the server is. Nil means no TLS.
