@@ -120,6 +120,10 @@ func TestChartFormsAClusterOnlyAtAnInstallation(t *testing.T) {
 	if hook := job.Annotations["helm.sh/hook"]; hook != "post-install" || job.Annotations["argocd.argoproj.io/hook"] != "Skip" || !*job.Spec.Suspend {
 		t.Errorf("the Job could run at a sync: %v", job)
 	}
+	// The last release forms a cluster by itself, and runs under this chart if the values pin its image.
+	if pod := find[*appsv1.StatefulSet](t, render(t), "writ").Spec.Template.Spec; !slices.Contains(pod.Containers[0].Env, corev1.EnvVar{Name: "WRIT_JOIN_ONLY", Value: "true"}) {
+		t.Error("empty pods of the last release can form a cluster")
+	}
 	for _, flags := range []string{"--is-upgrade", "--set restore.enabled=true,storage.claim=restored", "--set joinOnly=true"} {
 		text, err := helm(template(strings.Fields(flags)...))
 		check(t, err)

@@ -114,6 +114,8 @@ spec:
             - {name: WRIT_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
             - {name: WRIT_HTTP_API, value: ":7404"}
             - {name: WRIT_HOOKS, value: ":7405"}
+            # Without this, empty pods with the image of 0.13.0 would form a new cluster.
+            - {name: WRIT_JOIN_ONLY, value: "true"}
             {{- if .Values.noExamples }}
             - {name: WRIT_NO_EXAMPLES, value: "true"}
             {{- end }}
