@@ -1,11 +1,16 @@
 package replica
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"io"
+	"math"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"writ/internal/base/format"
@@ -82,6 +87,44 @@ func testHostMigratesOldFiles(t *testing.T) {
 			t.Errorf("the damaged replica is %s: %s", s.State, s.Reason)
 		}
 	}
+}
+
+// A snapshot with an old layout is migrated while it is installed, so it is refused unless there is space for that too.
+func TestOldSnapshotNeedsSpace(t *testing.T) { virtual.Test(t, testOldSnapshotNeedsSpace) }
+
+func testOldSnapshotNeedsSpace(t *testing.T) {
+	var free atomic.Int64
+	free.Store(math.MaxInt64)
+	c := startCluster(t, 1, func(config *Config) {
+		patientDials(config)
+		config.CheckSpace = func(bytes int64) error {
+			if bytes > free.Load() {
+				return errors.New("the disk is full")
+			}
+			return nil
+		}
+	})
+	c.write(0, "e", 0, "x")
+	r, path := c.host("a").Replica(0), filepath.Join(t.TempDir(), "snapshot")
+	header, sent, err := r.snapshot()
+	noError(t, err)
+	content, err := io.ReadAll(sent)
+	noError(t, errors.Join(err, sent.Close(), os.WriteFile(path, content, 0o600)))
+	send := func(spare func(size int64) int64) error {
+		content, err := os.ReadFile(path)
+		noError(t, err)
+		header.Size = int64(len(content))
+		free.Store(stepSpace + spare(header.Size))
+		return sendTo(t, r.group, offerFor(r.group, header), bytes.NewReader(content))
+	}
+	onlyTheFile := func(size int64) int64 { return size }
+
+	noError(t, send(onlyTheFile))
+	noError(t, persistencetest.Downgrade(path))
+	if err := send(onlyTheFile); err == nil || !strings.Contains(r.lowSpace.why(), "the disk is full") || len(temporaryFiles(t, c.dirs["a"])) > 0 {
+		t.Errorf("the sender hears %v, the replica reports %q, and left are %v", err, r.lowSpace.why(), temporaryFiles(t, c.dirs["a"]))
+	}
+	noError(t, send(persistence.MigrationSpace))
 }
 
 // Three nodes of an old format are killed while one has an entry that is not committed. The next version keeps or

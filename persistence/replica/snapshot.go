@@ -14,6 +14,7 @@ import (
 	"writ/internal/base/fault"
 	"writ/internal/base/platform/system"
 	"writ/internal/base/util/pause"
+	"writ/persistence"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/raftlog"
 	"writ/persistence/replica/internal/transport"
@@ -176,6 +177,10 @@ func (g *group) receive(o *transport.Incoming) (err error) {
 	}
 	if raftlog.IsNewer(err) {
 		g.machine.fail(err) // fail the replica, because the snapshot's format is too new for this binary
+	}
+	if err == nil && on.reserved != nil && persistence.NeedsMigration(path) { // installing it writes a second file
+		err = on.reserved.extend(persistence.MigrationSpace(on.size))
+		g.lowSpace.note(g.logger, err)
 	}
 	if err != nil {
 		return err
