@@ -113,7 +113,7 @@ type Event struct {
 	InDoubt bool
 	// IdempotencyKey is the key that the emitter passed to EmitWithKey, or one derived from whatever caused
 	// the event. Unlike ID, it is the same when a restored cluster emits the event again. It is printable
-	// ASCII of at most 255 bytes, and empty for events from before format 4.
+	// ASCII of at most 255 bytes, and empty for events that older versions have stored.
 	IdempotencyKey string
 	// Lineage is an id that an original cluster shares with all clusters that were restored from it.
 	// SenderEpoch is the epoch of the sending cluster: it starts at 0, and each restore increases it. Within

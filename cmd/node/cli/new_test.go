@@ -19,9 +19,9 @@ func TestNewProject(t *testing.T) {
 	if left, err := os.ReadDir(home); err != nil || len(left) > 0 {
 		t.Fatalf("refusals have left %v: %v", left, err)
 	}
-	call(t, "new", dir, "--module", "example.org/box", "--writ", "https://example.org/w.git@v0.3.0", "--no-tidy").says(t, 0, "go mod tidy")
+	call(t, "new", dir, "--module", "example.org/box", "--writ", "https://example.org/w.git@v1.2.3", "--no-tidy").says(t, 0, "go mod tidy")
 	call(t, "new", dir).says(t, 2, "not empty")
-	for name, want := range map[string]string{"go.mod": "=> example.org/w.git v0.3.0", "worker/main.go": `"example.org/box/kinds"`, "docker-compose.yml": `WRIT_CLUSTER: "box-office"`} {
+	for name, want := range map[string]string{"go.mod": "=> example.org/w.git v1.2.3", "worker/main.go": `"example.org/box/kinds"`, "docker-compose.yml": `WRIT_CLUSTER: "box-office"`} {
 		if text, err := os.ReadFile(filepath.Join(dir, name)); err != nil || !strings.Contains(string(text), want) {
 			t.Errorf("%s lacks %s: %s, %v", name, want, text, err)
 		}

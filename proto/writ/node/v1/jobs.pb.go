@@ -1323,7 +1323,7 @@ type StoredJob struct {
 	AfterTenant string `protobuf:"bytes,7,opt,name=after_tenant,json=afterTenant,proto3" json:"after_tenant,omitempty"`
 	// Identifies the only runner that may send commands to the targets.
 	Runner string `protobuf:"bytes,8,opt,name=runner,proto3" json:"runner,omitempty"`
-	// Set if the job stores all its failures, which it does if it was started in format 6.
+	// Set if the job stores all its failures, which jobs that older versions have started do not.
 	ListsFailures bool `protobuf:"varint,9,opt,name=lists_failures,json=listsFailures,proto3" json:"lists_failures,omitempty"`
 	// The stored pages of failures have the numbers from first_page up to, but not including, end_page. Those
 	// below retry_end wait to be retried.

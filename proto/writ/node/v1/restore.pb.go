@@ -55,7 +55,7 @@ type Restore struct {
 	// The former cluster derived the idempotency keys of its calls from their causes.
 	StableKeys bool `protobuf:"varint,13,opt,name=stable_keys,json=stableKeys,proto3" json:"stable_keys,omitempty"`
 	// By how many events the shards' total of applied events exceeds what their lanes account for. It is
-	// 0 unless shards were ever taken from different moments. Releases up to 0.4.0 leave it unset.
+	// 0 unless shards were ever taken from different moments. Older restores left it unset.
 	AppliedSurplus *int64 `protobuf:"zigzag64,14,opt,name=applied_surplus,json=appliedSurplus,proto3,oneof" json:"applied_surplus,omitempty"`
 	// By destination, the applied events that were counted neither as calls nor as a lane's skipped events
 	// after the latest forced recovery. For a sink, these are skipped events whose count the emitter has lost.

@@ -431,7 +431,7 @@ func (Outcome_Decision) EnumDescriptor() ([]byte, []int) {
 type Park_Code int32
 
 const (
-	// The lane is not parked, or was parked before format 7.
+	// The lane is not parked, or was parked by an older version.
 	Park_CODE_UNSPECIFIED Park_Code = 0
 	// Only an operator acts on the reason.
 	Park_OTHER Park_Code = 1
@@ -980,7 +980,7 @@ type Row struct {
 	Trace string `protobuf:"bytes,10,opt,name=trace,proto3" json:"trace,omitempty"`
 	// Set if the event is a copy for a sink that subscribes to it, and no handler addressed it there.
 	Copy bool `protobuf:"varint,11,opt,name=copy,proto3" json:"copy,omitempty"`
-	// From format 4 on, in a cluster that has sinks: a hash of what led to this event. A restored
+	// In a cluster that has sinks: a hash of what led to this event. A restored
 	// cluster that emits the event again computes the same one.
 	Cause []byte `protobuf:"bytes,12,opt,name=cause,proto3" json:"cause,omitempty"`
 	// The time of the cause in Unix nanoseconds, if it is before accepted_at. This is the due time of a
@@ -1002,7 +1002,7 @@ type Row struct {
 	Direct *DirectAttempt `protobuf:"bytes,20,opt,name=direct,proto3" json:"direct,omitempty"`
 	// From format 12 on: set if the event is a request that its sink sends with these zeros, and with plain decimals.
 	Zeros *Zeros `protobuf:"bytes,21,opt,name=zeros,proto3" json:"zeros,omitempty"`
-	// From format 7 on: the command that has led to this event, and the number of steps since. It is only for
+	// The command that has led to this event, and the number of steps since. Older events lack it. It is only for
 	// diagnosis. See the package internal/base/chain.
 	Chain uint64 `protobuf:"varint,30,opt,name=chain,proto3" json:"chain,omitempty"`
 	// The pending reply whose command led to this event.
@@ -3695,8 +3695,8 @@ type EntityRecord struct {
 	Decided uint64   `protobuf:"varint,3,opt,name=decided,proto3" json:"decided,omitempty"`
 	State   *Payload `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
 	Deleted bool     `protobuf:"varint,5,opt,name=deleted,proto3" json:"deleted,omitempty"`
-	// From format 3 on: the shard's change number (see ShardMeta.change_offset) when the state was last
-	// written or deleted, and an encoded Indexed.
+	// The shard's change number (see ShardMeta.change_offset) when the state was last
+	// written or deleted, and an encoded Indexed. Older entities lack both.
 	Changed uint64 `protobuf:"varint,6,opt,name=changed,proto3" json:"changed,omitempty"`
 	Indexed []byte `protobuf:"bytes,7,opt,name=indexed,proto3" json:"indexed,omitempty"`
 	// The log time at which it expires or is removed; 0: never.
@@ -3895,7 +3895,7 @@ type Applied struct {
 	// The number of positions up to lane_sequence that this mark has not counted,
 	// because a lane began after them.
 	Base uint64 `protobuf:"varint,5,opt,name=base,proto3" json:"base,omitempty"`
-	// From format 5 on: the log time at which the latest event was applied.
+	// The log time at which the latest event was applied. Older data lacks it.
 	UsedAt        int64 `protobuf:"varint,6,opt,name=used_at,json=usedAt,proto3" json:"used_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3991,9 +3991,9 @@ type Lane struct {
 	Closing bool `protobuf:"varint,7,opt,name=closing,proto3" json:"closing,omitempty"`
 	// The position after which the lane began. It has had numbered - base events.
 	Base uint64 `protobuf:"varint,8,opt,name=base,proto3" json:"base,omitempty"`
-	// From format 5 on: the log time of the latest acknowledgement.
+	// The log time of the latest acknowledgement. Older data lacks it.
 	UsedAt int64 `protobuf:"varint,9,opt,name=used_at,json=usedAt,proto3" json:"used_at,omitempty"`
-	// From format 7 on: why the lane is parked.
+	// Why the lane is parked.
 	ParkCode Park_Code `protobuf:"varint,10,opt,name=park_code,json=parkCode,proto3,enum=writ.record.v1.Park_Code" json:"park_code,omitempty"`
 	// The field "chain" of the latest event.
 	Chain         uint64 `protobuf:"varint,11,opt,name=chain,proto3" json:"chain,omitempty"`
@@ -4133,7 +4133,7 @@ type Timer struct {
 	Reason   string `protobuf:"bytes,10,opt,name=reason,proto3" json:"reason,omitempty"`
 	// The W3C traceparent of the handler that set the timer.
 	Trace string `protobuf:"bytes,11,opt,name=trace,proto3" json:"trace,omitempty"`
-	// From format 4 on, in a cluster that has sinks: a hash of what set the timer. See Row.cause.
+	// In a cluster that has sinks: a hash of what set the timer. See Row.cause.
 	Cause []byte `protobuf:"bytes,20,opt,name=cause,proto3" json:"cause,omitempty"`
 	// It is set together with cause. The difference between due and anchor identifies an occurrence of
 	// the timer.
@@ -4151,7 +4151,7 @@ type Timer struct {
 	// Of a timer that repeats or has a delay: the latest reading of the wall clock by which due was computed, Unix
 	// nanoseconds. A time in the future reveals that this clock was ahead.
 	SetAt int64 `protobuf:"varint,42,opt,name=set_at,json=setAt,proto3" json:"set_at,omitempty"`
-	// From format 7 on, if there is a reason: whether it is the rejection of the timer's command.
+	// If there is a reason: whether it is the rejection of the timer's command. Older timers lack it.
 	Rejected *bool `protobuf:"varint,43,opt,name=rejected,proto3,oneof" json:"rejected,omitempty"`
 	// Until a repeating timer first fires: when its After ends, Unix nanoseconds.
 	DelayEnd int64 `protobuf:"varint,44,opt,name=delay_end,json=delayEnd,proto3" json:"delay_end,omitempty"`
@@ -5105,7 +5105,7 @@ type SagaRequest struct {
 	UndoAnyway bool `protobuf:"varint,6,opt,name=undo_anyway,json=undoAnyway,proto3" json:"undo_anyway,omitempty"`
 	// The request is harmless, and is given up at its timeout.
 	GiveUp bool `protobuf:"varint,7,opt,name=give_up,json=giveUp,proto3" json:"give_up,omitempty"`
-	// From format 9 on, with own_undos: the child's answer says, or has said, whether the child is irreversible.
+	// With own_undos: the child's answer says, or has said, whether the child is irreversible.
 	ChildReports  bool `protobuf:"varint,8,opt,name=child_reports,json=childReports,proto3" json:"child_reports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5624,7 +5624,7 @@ type ShardMeta struct {
 	// The shard's change number minus counters.changes. A split divides the counters between the
 	// children, but both continue the parent's change numbers.
 	ChangeOffset uint64 `protobuf:"varint,51,opt,name=change_offset,json=changeOffset,proto3" json:"change_offset,omitempty"`
-	// From format 5 on: expired_through for each kind. The first element has no kind, and covers the
+	// The value of expired_through for each kind. The first element has no kind, and covers the
 	// keys that were stored in earlier formats.
 	KeyHorizons   []*KeyHorizon `protobuf:"bytes,60,rep,name=key_horizons,json=keyHorizons,proto3" json:"key_horizons,omitempty"`
 	unknownFields protoimpl.UnknownFields

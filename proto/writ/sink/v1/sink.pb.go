@@ -177,7 +177,7 @@ type Answer struct {
 	// Set if the reply was lost, and an operator decided the call's outcome.
 	Settled bool `protobuf:"varint,10,opt,name=settled,proto3" json:"settled,omitempty"`
 	// The event's idempotency key, which derives from its cause or was named by its emitter. It is empty
-	// for events from before format 4.
+	// for events that older versions have stored.
 	IdempotencyKey string `protobuf:"bytes,11,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
 	// The request's deadline has passed, and no attempt has had an effect. taken is false.
 	Expired bool `protobuf:"varint,12,opt,name=expired,proto3" json:"expired,omitempty"`
@@ -568,7 +568,7 @@ type Call struct {
 	// A saga waits for the answer, and whether it also needs the reply.
 	Saga       bool `protobuf:"varint,26,opt,name=saga,proto3" json:"saga,omitempty"`
 	NeedsReply bool `protobuf:"varint,27,opt,name=needs_reply,json=needsReply,proto3" json:"needs_reply,omitempty"`
-	// From format 4 on, while the call is pending: the JSON body of its first attempt, which
+	// While the call is pending: the JSON body of its first attempt, which
 	// later attempts repeat even if the event's fields are renamed or removed.
 	Body []byte `protobuf:"bytes,30,opt,name=body,proto3" json:"body,omitempty"`
 	// An operator has stated that the call had no effect, and so had it repeated.

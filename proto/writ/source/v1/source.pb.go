@@ -690,9 +690,9 @@ type Intake struct {
 	Batches uint64 `protobuf:"varint,1,opt,name=batches,proto3" json:"batches,omitempty"`
 	// How far each partition or table has been read, in the reader's own notation.
 	Positions map[string]string `protobuf:"bytes,2,rep,name=positions,proto3" json:"positions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Records that became commands, rejected ones included. Webhooks count from format 4 on.
+	// Records that became commands, rejected ones included. Older versions did not count webhooks.
 	Commands uint64 `protobuf:"varint,3,opt,name=commands,proto3" json:"commands,omitempty"`
-	// Records that the definition ignores. Webhooks count from format 4 on.
+	// Records that the definition ignores. Older versions did not count webhooks.
 	Ignored       uint64                 `protobuf:"varint,4,opt,name=ignored,proto3" json:"ignored,omitempty"`
 	Unreadable    uint64                 `protobuf:"varint,5,opt,name=unreadable,proto3" json:"unreadable,omitempty"`
 	Rejected      uint64                 `protobuf:"varint,6,opt,name=rejected,proto3" json:"rejected,omitempty"`
@@ -709,7 +709,7 @@ type Intake struct {
 	// advanced.
 	KeyClock   uint64                 `protobuf:"varint,12,opt,name=key_clock,json=keyClock,proto3" json:"key_clock,omitempty"`
 	KeyClockAt *timestamppb.Timestamp `protobuf:"bytes,13,opt,name=key_clock_at,json=keyClockAt,proto3" json:"key_clock_at,omitempty"`
-	// From format 7 on, if there is a failure: whether the reader waits for an operator to choose its position.
+	// If there is a failure: whether the reader waits for an operator to choose its position. Older data lacks it.
 	Stopped       *bool `protobuf:"varint,14,opt,name=stopped,proto3,oneof" json:"stopped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
