@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"net"
 	"os"
-	"slices"
 	"strings"
 	"time"
 
@@ -74,13 +73,4 @@ func (c *clusterRolloutCommand) nodes(std streams) (*adminclient.Cluster, error)
 	cluster.Token = strings.TrimSpace(string(token))
 	cluster.Renewals = nil
 	return cluster, nil
-}
-
-// withGuard turns "writ version" into the check of the Helm chart's guard. The guard must pass with an image that lacks
-// this check, and an image has no shell that could tell.
-func withGuard(args []string) []string {
-	if flags := os.Getenv("WRIT_HELM_GUARD"); flags != "" && slices.Equal(args, []string{"version"}) {
-		return append([]string{"cluster", "rollout"}, strings.Fields(flags)...)
-	}
-	return args
 }

@@ -137,7 +137,6 @@ func (e embedder) run(ctx context.Context, args []string, std streams) error {
 	if len(args) > 0 && args[0] == "help" { // "writ help X" means "writ X --help"
 		args = append(args[1:len(args):len(args)], "--help")
 	}
-	args = withGuard(args)
 	out := &written{Writer: &escaping{to: std.out}}
 	std.out, std.err = out, &escaping{to: std.err}
 	grammar, err := e.grammar(args)

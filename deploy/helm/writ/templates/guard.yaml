@@ -46,12 +46,14 @@ spec:
       restartPolicy: Never
       automountServiceAccountToken: false
       {{- include "writ.podBase" . | nindent 6 }}
-          args: [version]
-          env:
-            - name: WRIT_HELM_GUARD
-              value: >-
-                {{ $name }} --check-pods={{ .Values.nodes }} --addr={{ include "writ.firstNodes" (list . 7400) }}
-                --ca=/etc/writ/tls/ca.crt --optional-token=/etc/writ/rollout/rollout.token
+          args:
+            - cluster
+            - rollout
+            - {{ $name }}
+            - --check-pods={{ .Values.nodes }}
+            - --addr={{ include "writ.firstNodes" (list . 7400) }}
+            - --ca=/etc/writ/tls/ca.crt
+            - --optional-token=/etc/writ/rollout/rollout.token
           resources:
             {{- toYaml .Values.rollout.resources | nindent 12 }}
           volumeMounts:
