@@ -29,7 +29,14 @@ func TestProcessUpgrade(t *testing.T) {
 	}
 	next, err := build()
 	must(t, err)
-	testUpgrade(t, old, next, last.Format, to)
+	t.Run("nodes", func(t *testing.T) {
+		t.Parallel()
+		testUpgrade(t, old, next, last.Format, to)
+	})
+	t.Run("app", func(t *testing.T) {
+		t.Parallel()
+		testUpgradeOfAnApp(t, last, next, to)
+	})
 }
 
 // This version can be the older one in an upgrade.
