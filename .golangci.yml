@@ -36,42 +36,42 @@ linters:
         # package below x. Test files may import any layer, except in examples and black-box tests.
         base: # Types and encodings that all layers share.
           list-mode: lax
-          files: ["**/internal/base/**", "**/actors/entity/*.go", "**/proto/**", "**/sharding/*.go", "!$test"]
-          allow: [writ/internal/base/, writ/actors/entity$, writ/proto/, writ/sharding$]
+          files: ["**/base/**", "**/actors/entity/*.go", "**/proto/**", "**/sharding/*.go", "!$test"]
+          allow: [writ/base/, writ/actors/entity$, writ/proto/, writ/sharding$]
           deny: &other-layers [{pkg: writ/, desc: "this layer may not import it; see docs/concepts/architecture.md"}]
         storage: # Stores and Raft.
           list-mode: lax
           files: ["**/persistence/**", "!$test"]
-          allow: [writ/internal/base/, writ/actors/entity$, writ/proto/, writ/sharding$, writ/persistence]
+          allow: [writ/base/, writ/actors/entity$, writ/proto/, writ/sharding$, writ/persistence]
           deny: *other-layers
         cluster: # Gossip, the node registry and placement.
           list-mode: lax
           files: ["**/sharding/*/**", "!$test"]
-          allow: [writ/internal/base/, writ/actors/entity$, writ/proto/, writ/sharding$]
+          allow: [writ/base/, writ/actors/entity$, writ/proto/, writ/sharding$]
           deny: *other-layers
         connectors: # Calls to external systems.
           list-mode: lax
           files: ["**/connectors/**", "!**/test/**", "!$test"]
-          allow: [writ/internal/base/, writ/actors/entity$, writ/proto/, writ/sharding$, writ/connectors]
+          allow: [writ/base/, writ/actors/entity$, writ/proto/, writ/sharding$, writ/connectors]
           deny: *other-layers
         kinds: # Apps, journals, definitions and schemas.
           list-mode: lax
-          files: ["**/internal/kinds/**", "!$test"]
-          allow: [writ/internal/base/, writ/actors/entity$, writ/proto/, writ/sharding$, writ/internal/kinds/]
+          files: ["**/actors/apps/**", "!$test"]
+          allow: [writ/base/, writ/actors/entity$, writ/proto/, writ/sharding$, writ/actors/apps/]
           deny: *other-layers
         runtime: # The actors.
           list-mode: lax
           files: ["**/actors/*.go", "**/actors/internal/**", "**/actors/sink/*.go", "!$test"]
-          allow: [writ/internal/base/, writ/actors/entity$, writ/proto/, writ/sharding$, writ/internal/kinds/, writ/actors/internal/, writ/actors/sink$, writ/connectors$]
+          allow: [writ/base/, writ/actors/entity$, writ/proto/, writ/sharding$, writ/actors/apps/, writ/actors/internal/, writ/actors/sink$, writ/connectors$]
           deny: *other-layers
         api: # Authorization and routing.
           list-mode: lax
           files: ["**/internal/api/**", "**/actors/gateway/*.go", "!$test"]
-          allow: [writ/internal/base/, writ/actors/entity$, writ/proto/, writ/sharding$, writ/internal/kinds/, writ/internal/api/]
+          allow: [writ/base/, writ/actors/entity$, writ/proto/, writ/sharding$, writ/actors/apps/, writ/internal/api/]
           deny: *other-layers
         services: # Work on the stores and the meta state.
           list-mode: lax
-          files: ["**/internal/services/**", "**/actors/source/*.go", "!$test"]
+          files: ["**/internal/services/**", "**/internal/services/source/*.go", "!$test"]
           deny:
             - {pkg: writ/internal/node/, desc: it is in a higher layer}
             - {pkg: writ/internal/tools/, desc: it is in a higher layer}
@@ -91,7 +91,7 @@ linters:
         libraries: # Their dependencies become those of every user.
           list-mode: strict
           files: ["**/actors/entity/*.go", "**/actors/client/*.go", "**/actors/worker/*.go", "**/actors/account/*.go", "!$test"]
-          allow: [$gostd, writ/internal/base/, writ/actors/entity$, writ/proto/, writ/sharding$, writ/internal/kinds/apps/manifest$, writ/internal/kinds/sinkfunc$, github.com/cenkalti/backoff/v5, google.golang.org/]
+          allow: [$gostd, writ/base/, writ/actors/entity$, writ/proto/, writ/sharding$, writ/actors/apps/manifest$, writ/actors/apps/sinkfunc$, github.com/cenkalti/backoff/v5, google.golang.org/]
         state-machine: # It must give the same result on every replica.
           list-mode: lax
           files: ["**/persistence/*.go", "**/persistence/internal/**", "**/sharding/*.go", "!$test"]
@@ -126,7 +126,7 @@ linters:
             - "**/test/chaos/*.go"
             - "**/test/check/*.go"
           allow: [
-            writ/actors/client$, writ/connectors$, writ/connectors/, writ/internal/base/format$, writ/internal/base/util/wait$,
+            writ/actors/client$, writ/connectors$, writ/connectors/, writ/base/format$, writ/base/wait$,
             writ/internal/tools/process$, writ/internal/tools/suite$, writ/proto/, writ/test/,
           ]
           deny: *other-layers
@@ -158,12 +158,12 @@ linters:
           deny: [{pkg: github.com/twmb/franz-go, desc: only connectors/kafka}]
         postgres-in-its-connector:
           list-mode: lax
-          files: [$all, "!$test", "!**/connectors/postgres/*.go", "!**/internal/tools/mirror/*.go", "!**/internal/base/util/pgdial/*.go", "!**/test/**"]
+          files: [$all, "!$test", "!**/connectors/postgres/*.go", "!**/internal/tools/mirror/*.go", "!**/base/pgdial/*.go", "!**/test/**"]
           deny: [{pkg: github.com/jackc/pgx, desc: "only connectors/postgres, internal/tools/mirror and their dialer"}]
         aws-in-awsauth:
           list-mode: lax
-          files: [$all, "!**/internal/base/util/awsauth/*.go"]
-          deny: [{pkg: github.com/aws, desc: only internal/base/util/awsauth}]
+          files: [$all, "!**/base/awsauth/*.go"]
+          deny: [{pkg: github.com/aws, desc: only base/awsauth}]
         nats-in-its-connector:
           list-mode: lax
           files: [$all, "!$test", "!**/connectors/nats/*.go", "!**/test/**"]
@@ -171,7 +171,7 @@ linters:
         opentelemetry-in-telemetry:
           list-mode: lax
           files: [$all, "!$test", "!**/internal/node/telemetry/*.go"]
-          deny: [{pkg: go.opentelemetry.io, desc: "only internal/node/telemetry; others use internal/base/util/trace"}]
+          deny: [{pkg: go.opentelemetry.io, desc: "only internal/node/telemetry; others use base/trace"}]
         age-in-backup:
           list-mode: lax
           files: [$all, "!**/internal/services/backup/*.go"]
@@ -183,12 +183,12 @@ linters:
         cron-library-in-tests:
           list-mode: lax
           files: [$all, "!$test"]
-          deny: [{pkg: github.com/robfig/cron, desc: use internal/base/util/cron}]
+          deny: [{pkg: github.com/robfig/cron, desc: use base/cron}]
         no-grpc-in-the-core:
           list-mode: lax
           files: [
             "**/actors/*.go", "**/actors/internal/**",
-            "**/actors/source/*.go", "**/connectors/**", "**/persistence/**", "**/sharding/**", "!$test",
+            "**/internal/services/source/*.go", "**/connectors/**", "**/persistence/**", "**/sharding/**", "!$test",
             "**/internal/services/auditlog/*.go", "**/internal/services/guarantee/*.go", "**/internal/services/query/*.go",
             "**/internal/services/crashloop/*.go", "**/internal/node/localnode/*.go", "**/internal/services/verify/*.go",
           ]
@@ -239,9 +239,9 @@ linters:
       - {path: '^(actors/entitytest|cmd/node/testruntime)/', linters: [forbidigo], text: 'synctest'}
       # Commands, events and queries are declared as variables.
       - {path: '^(examples/(piggybank|shop|billing|guides|sagas)|test/conformance)/', linters: [gochecknoglobals]}
-      # internal/base/entityext reaches these embedded fields through a generic function.
+      # base/entityext reaches these embedded fields through a generic function.
       - {path: '^actors/entity/', linters: [unused], text: '(kind|handler|registry|context)Part is unused'}
-      - {path: '^(actors/entity|internal/base/entityext)/', linters: [unused], text: '(asUndo|field value|\.part) is unused'}
+      - {path: '^(actors/entity|base/entityext)/', linters: [unused], text: '(asUndo|field value|\.part) is unused'}
       # Tests join only short strings.
       - {path: '_test\.go', linters: [modernize], text: 'stringsbuilder'}
       # This test checks how a worker reports a recipe's error to its node.

@@ -12,7 +12,7 @@ IMAGE    ?= writ:dev
 COMMIT   ?= $(shell git describe --always --dirty=-modified --abbrev=12 --exclude='*' 2>/dev/null)
 # Packages for the race detector. Of the stores and replicas, only the concurrent tests run, and the others
 # at night, or with: make race RACE=./persistence/...
-RACE     ?= ./actors ./actors/internal/... ./internal/base/mux ./actors/client ./internal/api/gateway ./internal/api/route ./internal/api/gate ./sharding/cluster ./sharding/membership ./internal/base/task ./internal/services/query
+RACE     ?= ./actors ./actors/internal/... ./base/mux ./actors/client ./internal/api/gateway ./internal/api/route ./internal/api/gate ./sharding/cluster ./sharding/membership ./base/task ./internal/services/query
 FUZZ     ?= 50000
 COUNT    ?= 10
 BENCH    ?= .
@@ -227,7 +227,7 @@ test-flags = -vet=off -count=1 $(if $(CI),-shuffle=on) -p 4 -parallel 8 -timeout
 test-packages = ./cmd/node/node ./cmd/node/cli $(packages)
 # The packages behind the guarantee. None of them links a node.
 core-packages := writ/actors writ/persistence writ/actors/sink writ/persistence/consensus writ/persistence/internal/lsm \
-  writ/persistence/internal/table writ/internal/kinds/journal writ/internal/kinds/saga
+  writ/persistence/internal/table writ/actors/apps/journal writ/actors/apps/saga
 
 # A test that takes more than five seconds, or needs more than Go, skips itself if testing.Short().
 # The quick tests have small heaps, which Go would otherwise collect all the time.
@@ -313,7 +313,7 @@ arm64: build ## A cluster of amd64 and arm64 nodes under QEMU, and many replicas
 
 .PHONY: portable
 portable: ## The code paths for macOS, run on Linux
-	go test -tags portable -vet=off -count=1 -timeout=10m -run 'Allocate|Lock|Map|Disk|Counts|Dev' ./internal/base/platform/system ./internal/base/platform/disk ./internal/services/crashloop ./cmd/node/node ./cmd/node/cli
+	go test -tags portable -vet=off -count=1 -timeout=10m -run 'Allocate|Lock|Map|Disk|Counts|Dev' ./base/system ./base/disk ./internal/services/crashloop ./cmd/node/node ./cmd/node/cli
 
 # The tests in which reads, Apply, flushes, merges and copies of a store meet.
 store-races := ReadersBeside|FlushEndsShared|ApplyGoesOn|DiskHoldsUp|ApplyNeverWaits|CompactionBesideFlushes|FlushesWaitForMerges|FirstFailedRead|HalvingEnds|Reclaim|SplitUnderWrites|FilesAreSent|KeepFailing|CannotClose

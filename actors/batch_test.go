@@ -16,7 +16,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/internal/base/util/trace"
+	"writ/base/trace"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

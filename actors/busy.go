@@ -11,7 +11,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/relay"
-	"writ/internal/base/problem"
+	"writ/base/problem"
 	writv1 "writ/proto/writ/v1"
 )
 

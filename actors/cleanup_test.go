@@ -14,10 +14,10 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/internal/base/format"
-	"writ/internal/base/format/former"
-	"writ/internal/base/task"
-	"writ/internal/base/timerrole"
+	"writ/base/format"
+	"writ/base/format/former"
+	"writ/base/task"
+	"writ/base/timerrole"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
 )

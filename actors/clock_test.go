@@ -11,11 +11,11 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/internal/base/shardmap"
-	"writ/internal/base/timerrole"
-	"writ/internal/base/util/protoref"
+	"writ/base/protoref"
+	"writ/base/timerrole"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding/shardmap"
 )
 
 const year = 365 * 24 * time.Hour

@@ -9,7 +9,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/activation"
 	"writ/actors/internal/admission"
-	"writ/internal/base/fault"
+	"writ/base/fault"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/internal/base/entityext"
+	"writ/base/entityext"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
 )

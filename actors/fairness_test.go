@@ -14,7 +14,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/internal/base/problem"
+	"writ/base/problem"
 	writv1 "writ/proto/writ/v1"
 )
 

@@ -17,7 +17,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/internal/base/format"
+	"writ/base/format"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"

@@ -8,9 +8,9 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"writ/actors"
+	"writ/actors/apps/journal"
 	"writ/actors/entity"
-	"writ/internal/base/util/wait"
-	"writ/internal/kinds/journal"
+	"writ/base/wait"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/readmodel"

@@ -12,11 +12,11 @@ import (
 	"time"
 
 	"writ/actors"
+	"writ/actors/apps/definitions"
 	"writ/actors/entity"
 	"writ/actors/sink"
+	"writ/base/format"
 	"writ/connectors"
-	"writ/internal/base/format"
-	"writ/internal/kinds/definitions"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )

@@ -13,7 +13,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -14,8 +14,8 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/internal/base/util/protoref"
-	"writ/internal/base/util/wait"
+	"writ/base/protoref"
+	"writ/base/wait"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"

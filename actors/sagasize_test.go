@@ -8,9 +8,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/apps/saga"
 	"writ/actors/entity"
-	"writ/internal/base/entityext"
-	"writ/internal/kinds/saga"
+	"writ/base/entityext"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

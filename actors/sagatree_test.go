@@ -8,9 +8,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/apps/saga"
 	"writ/actors/entity"
-	"writ/internal/base/util/protoref"
-	"writ/internal/kinds/saga"
+	"writ/base/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

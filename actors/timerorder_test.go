@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/internal/base/format"
+	"writ/base/format"
 )
 
 // firedOf returns the names of each entity's fired timers, in their order.

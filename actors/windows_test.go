@@ -12,8 +12,8 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/internal/base/format"
-	"writ/internal/base/format/former"
+	"writ/base/format"
+	"writ/base/format/former"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"net/url"
 
-	"writ/internal/base/util/plaintext"
+	"writ/base/plaintext"
 )
 
 // CredentialSender is an optional interface for a [Connector] or a [Reader] that sends credentials. A definition whose

@@ -15,7 +15,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/base/platform/socket"
+	"writ/base/socket"
 )
 
 // Decode reads a JSON object into the tagged fields of a struct, including those of embedded structs. Unlike

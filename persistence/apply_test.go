@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
+	"writ/base/format"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
+	"writ/base/format"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/memtable"
 	recordv1 "writ/proto/writ/record/v1"

@@ -11,8 +11,8 @@ import (
 	"slices"
 	"testing"
 
-	"writ/internal/base/format/former"
-	"writ/internal/base/timerrole"
+	"writ/base/format/former"
+	"writ/base/timerrole"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -8,8 +8,8 @@ import (
 	"os"
 	"time"
 
-	"writ/internal/base/fault"
-	"writ/internal/base/platform/system"
+	"writ/base/fault"
+	"writ/base/system"
 	"writ/persistence/internal/layout"
 	"writ/sharding"
 )

@@ -12,7 +12,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"writ/internal/base/format"
+	"writ/base/format"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )

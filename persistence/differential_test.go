@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	"writ/actors/entity"
-	"writ/internal/base/format/former"
+	"writ/base/format/former"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"

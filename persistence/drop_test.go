@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"writ/actors/entity"
-	"writ/internal/base/format/former"
+	"writ/base/format/former"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )

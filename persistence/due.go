@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"writ/actors/entity"
-	"writ/internal/base/timerrole"
+	"writ/base/timerrole"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/shardfile"
 )

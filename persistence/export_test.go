@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/platform/system"
+	"writ/base/system"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/layout"
 	"writ/persistence/internal/memtable"

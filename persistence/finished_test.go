@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"writ/actors/entity"
-	"writ/internal/base/format/former"
-	"writ/internal/base/timerrole"
+	"writ/base/format/former"
+	"writ/base/timerrole"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )

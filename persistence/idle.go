@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"writ/actors/entity"
-	"writ/internal/base/util/protoref"
+	"writ/base/protoref"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
-	"writ/internal/base/format/former"
+	"writ/base/format"
+	"writ/base/format/former"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"

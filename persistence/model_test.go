@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/format/former"
+	"writ/base/format/former"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -5,7 +5,7 @@ package persistence_test
 import (
 	"testing"
 
-	"writ/internal/base/format"
+	"writ/base/format"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/test/helpers/virtual"

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/platform/system"
+	"writ/base/system"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"testing"
 
-	"writ/internal/base/platform/system"
+	"writ/base/system"
 	"writ/persistence"
 )
 

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
+	"writ/base/format"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -8,9 +8,9 @@ import (
 	"os"
 	"path/filepath"
 
-	"writ/internal/base/fault"
-	"writ/internal/base/platform/durable"
-	"writ/internal/base/platform/system"
+	"writ/base/durable"
+	"writ/base/fault"
+	"writ/base/system"
 	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
 )

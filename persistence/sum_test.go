@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/format"
+	"writ/base/format"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )

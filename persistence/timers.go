@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/timerrole"
+	"writ/base/timerrole"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"

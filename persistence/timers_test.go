@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/timerrole"
+	"writ/base/timerrole"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )

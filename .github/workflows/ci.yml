@@ -47,5 +47,5 @@ jobs:
         working-directory: ../shop-typescript
       - run: make test
         if: runner.os == 'macOS'
-      - run: go test -short ./actors/entitytest ./examples/sagas/order ./internal/base/platform/... ./persistence ./persistence/replica/internal/raftlog
+      - run: go test -short ./actors/entitytest ./examples/sagas/order ./base/... ./persistence ./persistence/replica/internal/raftlog
         if: runner.os == 'Windows'

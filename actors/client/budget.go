@@ -3,7 +3,7 @@ package client
 import (
 	"time"
 
-	"writ/internal/base/util/retrybudget"
+	"writ/base/retrybudget"
 )
 
 // failoverPeriod is how long after its first failure a call retries without a token, unless a node says that

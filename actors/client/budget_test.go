@@ -11,7 +11,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/internal/base/util/retrybudget"
+	"writ/base/retrybudget"
 	writv1 "writ/proto/writ/v1"
 )
 

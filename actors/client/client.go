@@ -19,10 +19,10 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
-	"writ/internal/base/header"
-	"writ/internal/base/mux"
-	"writ/internal/base/util/bearer"
-	"writ/internal/base/util/retrybudget"
+	"writ/base/bearer"
+	"writ/base/header"
+	"writ/base/mux"
+	"writ/base/retrybudget"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding"
 )

@@ -13,7 +13,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"writ/internal/base/util/plaintext"
+	"writ/base/plaintext"
 )
 
 // DefaultCallTimeout limits the duration of a call, including its retries, if the call's context has no

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/keepalive"
 
-	"writ/internal/base/dial"
+	"writ/base/dial"
 	writv1 "writ/proto/writ/v1"
 )
 

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
 
-	"writ/internal/base/platform/socket"
+	"writ/base/socket"
 )
 
 // TestEndedConnection: calls go past a node whose connection has ended, without an

@@ -20,7 +20,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/internal/base/grpcerr"
+	"writ/base/grpcerr"
 	accountv1 "writ/proto/writ/account/v1"
 	writv1 "writ/proto/writ/v1"
 )

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/internal/base/dial"
-	"writ/internal/base/util/bearer"
+	"writ/base/bearer"
+	"writ/base/dial"
 	writv1 "writ/proto/writ/v1"
 )
 

@@ -15,11 +15,11 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/dial"
-	"writ/internal/base/header"
-	"writ/internal/base/mux"
-	"writ/internal/base/util/pause"
-	"writ/internal/base/util/preview"
+	"writ/base/dial"
+	"writ/base/header"
+	"writ/base/mux"
+	"writ/base/pause"
+	"writ/base/preview"
 	writv1 "writ/proto/writ/v1"
 )
 

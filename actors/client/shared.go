@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/mux"
+	"writ/base/mux"
 	writv1 "writ/proto/writ/v1"
 )
 

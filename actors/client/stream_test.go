@@ -14,7 +14,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/internal/base/grpcerr"
+	"writ/base/grpcerr"
 	writv1 "writ/proto/writ/v1"
 )
 

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/header"
+	"writ/base/grpcerr"
+	"writ/base/header"
 	writv1 "writ/proto/writ/v1"
 )
 

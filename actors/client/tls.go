@@ -4,7 +4,7 @@ import (
 	"crypto/tls"
 	"log/slog"
 
-	"writ/internal/base/util/tlsfiles"
+	"writ/base/tlsfiles"
 )
 
 // TLSFromFiles returns a function for the field GetTLS of a client's or a worker's Config, which follows changes to PEM

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	writv1 "writ/proto/writ/v1"
 )
 

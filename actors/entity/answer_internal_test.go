@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"writ/internal/base/commandjson"
+	"writ/base/commandjson"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/base/util/cron"
-	"writ/internal/base/util/zones"
+	"writ/base/cron"
+	"writ/base/zones"
 )
 
 // maxMonths is the largest value of Timer.Months. It keeps the time of a timer's second occurrence within the

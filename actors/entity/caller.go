@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/internal/base/entityext"
+	"writ/base/entityext"
 )
 
 // Private prevents clients from sending a command: the API refuses it, and the OpenAPI document leaves it

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/entityext"
+	"writ/base/entityext"
 )
 
 // Context gives a handler information about the current call and lets it emit

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/internal/base/entityext"
+	"writ/base/entityext"
 )
 
 // declaration is the part of a sink's or source's definition that is written in Go code.

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"writ/internal/base/commandjson"
-	"writ/internal/base/entityext"
+	"writ/base/commandjson"
+	"writ/base/entityext"
 	appv1 "writ/proto/writ/app/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )

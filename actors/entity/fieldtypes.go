@@ -6,8 +6,8 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/internal/base/entityext"
-	"writ/internal/base/fieldtype"
+	"writ/base/entityext"
+	"writ/base/fieldtype"
 )
 
 // checkFieldTypes validates the options of writ.schema.v1 in the kind's messages.

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	"writ/internal/base/fieldtype"
+	"writ/base/fieldtype"
 )
 
 // FingerprintAlgorithm is the algorithm version stored with every fingerprint. Any change to the computation

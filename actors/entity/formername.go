@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/internal/base/entityext"
+	"writ/base/entityext"
 )
 
 // FormerName declares the full name that a command had before its message was renamed or moved to another

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/fieldtype"
+	"writ/base/fieldtype"
 )
 
 const (

@@ -8,9 +8,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/internal/base/entityext"
-	"writ/internal/base/fieldtype"
-	"writ/internal/base/indexkey"
+	"writ/base/entityext"
+	"writ/base/fieldtype"
+	"writ/base/indexkey"
 )
 
 // IndexField is like [Index], but the indexed value is a field of the state, such as "owner" or

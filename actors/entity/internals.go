@@ -3,7 +3,7 @@ package entity
 import (
 	"time"
 
-	"writ/internal/base/entityext"
+	"writ/base/entityext"
 )
 
 // internals is a Context with additional methods that must stay out of the public API. Package remote uses

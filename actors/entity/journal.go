@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/internal/base/fieldtype"
+	"writ/base/fieldtype"
 )
 
 const (

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	"writ/internal/base/entityext"
-	"writ/internal/base/fieldtype"
+	"writ/base/entityext"
+	"writ/base/fieldtype"
 )
 
 // Kind is the definition of an entity kind whose state is the message S. Define

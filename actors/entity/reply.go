@@ -11,8 +11,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/entityext"
-	"writ/internal/base/fieldtype"
+	"writ/base/entityext"
+	"writ/base/fieldtype"
 )
 
 // MaxReplyDelay is the longest time that [Context.ReplyLater] accepts.

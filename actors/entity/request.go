@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/internal/base/entityext"
-	"writ/internal/base/fieldtype"
+	"writ/base/entityext"
+	"writ/base/fieldtype"
 	appv1 "writ/proto/writ/app/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )

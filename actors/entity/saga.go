@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	"writ/internal/base/entityext"
+	"writ/base/entityext"
 	appv1 "writ/proto/writ/app/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -6,7 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"writ/internal/base/entityext"
+	"writ/base/entityext"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

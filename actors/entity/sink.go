@@ -9,9 +9,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/internal/base/commandjson"
-	"writ/internal/base/entityext"
-	"writ/internal/base/fieldtype"
+	"writ/base/commandjson"
+	"writ/base/entityext"
+	"writ/base/fieldtype"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 

@@ -7,8 +7,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/internal/base/entityext"
-	"writ/internal/base/fieldtype"
+	"writ/base/entityext"
+	"writ/base/fieldtype"
 )
 
 // Table names a key-value collection that each entity keeps beside its state. Its entries are ordered by the

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/internal/base/entityext"
+	"writ/base/entityext"
 )
 
 // Upgrade lets a kind read states that were stored as the message type Old, by converting them with fn. The

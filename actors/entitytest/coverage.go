@@ -7,10 +7,10 @@ import (
 	"strings"
 	"sync"
 
+	"writ/actors/apps/saga"
 	"writ/actors/entity"
-	"writ/internal/base/entityext"
-	"writ/internal/base/util/protoref"
-	"writ/internal/kinds/saga"
+	"writ/base/entityext"
+	"writ/base/protoref"
 	"writ/persistence"
 	appv1 "writ/proto/writ/app/v1"
 	recordv1 "writ/proto/writ/record/v1"

@@ -14,12 +14,12 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors"
+	"writ/actors/apps/definitions"
 	"writ/actors/entity"
-	"writ/actors/source"
+	"writ/base/commandjson"
+	"writ/base/grpcerr"
 	"writ/connectors"
-	"writ/internal/base/commandjson"
-	"writ/internal/base/grpcerr"
-	"writ/internal/kinds/definitions"
+	"writ/internal/services/source"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )

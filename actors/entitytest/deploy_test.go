@@ -13,10 +13,10 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"writ/actors/apps/schema"
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/entitytest"
-	"writ/internal/kinds/schema"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

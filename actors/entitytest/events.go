@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
-	"writ/internal/base/util/protoref"
+	"writ/base/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

@@ -11,12 +11,12 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/apps/manifest"
+	"writ/actors/apps/sinkfunc"
 	"writ/actors/entity"
 	"writ/actors/worker"
+	"writ/base/commandjson"
 	"writ/connectors"
-	"writ/internal/base/commandjson"
-	"writ/internal/kinds/apps/manifest"
-	"writ/internal/kinds/sinkfunc"
 	"writ/internal/node/workersink/funccall"
 	"writ/persistence"
 )

@@ -8,9 +8,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
-	"writ/internal/base/util/fakeleader"
-	"writ/internal/base/util/protoref"
+	"writ/base/fakeleader"
+	"writ/base/format"
+	"writ/base/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

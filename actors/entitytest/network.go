@@ -14,10 +14,10 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
+	"writ/base/apilimits"
+	"writ/base/protoref"
 	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
-	"writ/internal/base/apilimits"
-	"writ/internal/base/util/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"writ/actors"
+	"writ/actors/apps/journal"
 	"writ/actors/entity"
 	"writ/actors/sink"
+	"writ/base/fakeleader"
 	"writ/connectors"
-	"writ/internal/base/util/fakeleader"
-	"writ/internal/kinds/journal"
 	"writ/internal/services/query"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"

@@ -3,7 +3,7 @@ package entitytest
 import (
 	"slices"
 
-	"writ/internal/kinds/journal"
+	"writ/actors/apps/journal"
 )
 
 // maintainJournals makes one pass of rebuilding read models and removing expired journal entries, and reports

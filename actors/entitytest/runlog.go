@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"writ/actors"
-	"writ/internal/base/timerrole"
-	"writ/internal/base/util/protoref"
-	"writ/internal/kinds/remote"
+	"writ/actors/apps/remote"
+	"writ/base/protoref"
+	"writ/base/timerrole"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"writ/actors/apps/saga"
 	"writ/actors/entity"
-	"writ/internal/base/entityext"
-	"writ/internal/base/timerrole"
-	"writ/internal/kinds/saga"
+	"writ/base/entityext"
+	"writ/base/timerrole"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )

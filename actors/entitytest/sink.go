@@ -10,8 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"writ/base/format"
 	"writ/connectors"
-	"writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )

@@ -7,8 +7,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
+	"writ/base/grpcerr"
 	"writ/internal/api/auth"
-	"writ/internal/base/grpcerr"
 	writv1 "writ/proto/writ/v1"
 )
 

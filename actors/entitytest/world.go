@@ -13,7 +13,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/internal/base/util/protoref"
+	"writ/base/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"

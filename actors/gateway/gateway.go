@@ -1,6 +1,6 @@
 package gateway
 
-import "writ/internal/base/apilimits"
+import "writ/base/apilimits"
 
 // Limits bound the requests and connections that a node accepts.
 type Limits = apilimits.Limits

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
+	"writ/base/pause"
 	"writ/connectors"
-	"writ/internal/base/util/pause"
 )
 
 const (

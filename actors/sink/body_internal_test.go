@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"writ/base/format"
 	"writ/connectors"
-	"writ/internal/base/format"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 

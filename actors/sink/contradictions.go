@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"writ/internal/base/problem"
-	"writ/internal/base/workerproto"
+	"writ/base/problem"
+	"writ/base/workerproto"
 	writv1 "writ/proto/writ/v1"
 )
 

@@ -6,11 +6,11 @@ import (
 	"maps"
 	"slices"
 
+	"writ/actors/apps/definitions"
+	"writ/actors/apps/manifest"
 	"writ/actors/entity"
+	"writ/base/storedtext"
 	"writ/connectors"
-	"writ/internal/base/storedtext"
-	"writ/internal/kinds/apps/manifest"
-	"writ/internal/kinds/definitions"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"writ/actors/apps/remote"
+	"writ/base/workerproto"
 	"writ/connectors"
-	"writ/internal/base/workerproto"
-	"writ/internal/kinds/remote"
 )
 
 // poolRunner asks a pool for the limit of the function without a name.

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/base/pause"
+	"writ/base/protoref"
+	"writ/base/signtime"
 	"writ/connectors"
-	"writ/internal/base/util/pause"
-	"writ/internal/base/util/protoref"
-	"writ/internal/base/util/signtime"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"writ/actors/apps/definitions"
+	"writ/base/format"
 	"writ/connectors"
-	"writ/internal/base/format"
-	"writ/internal/kinds/definitions"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/base/problem"
-	"writ/internal/base/storedtext"
-	"writ/internal/base/workerproto"
+	"writ/base/problem"
+	"writ/base/storedtext"
+	"writ/base/workerproto"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 	writv1 "writ/proto/writ/v1"

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"writ/base/pause"
 	"writ/connectors"
-	"writ/internal/base/util/pause"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 	writv1 "writ/proto/writ/v1"

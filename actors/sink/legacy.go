@@ -1,8 +1,8 @@
 package sink
 
 import (
+	"writ/base/format/former"
 	"writ/connectors"
-	"writ/internal/base/format/former"
 )
 
 // keepFormerDefaults gives the connector of a sink that was defined before format 4 the default settings of that

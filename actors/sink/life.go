@@ -5,9 +5,9 @@ import (
 	"net/http"
 	"time"
 
+	"writ/actors/apps/remote"
 	"writ/actors/entity"
 	"writ/connectors"
-	"writ/internal/kinds/remote"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"

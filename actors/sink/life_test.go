@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/base/format"
 	"writ/connectors"
-	"writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"

@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"writ/internal/base/util/fair"
-	"writ/internal/base/util/pause"
-	"writ/internal/kinds/remote"
+	"writ/actors/apps/remote"
+	"writ/base/fair"
+	"writ/base/pause"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -19,13 +19,13 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/account"
+	"writ/actors/apps/definitions"
 	"writ/actors/entity"
+	"writ/base/appmetrics"
+	"writ/base/format"
 	"writ/connectors"
 	"writ/connectors/httpcall"
 	"writ/connectors/mail"
-	"writ/internal/base/appmetrics"
-	"writ/internal/base/format"
-	"writ/internal/kinds/definitions"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"writ/actors/entity"
-	"writ/internal/base/entityext"
+	"writ/base/entityext"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )

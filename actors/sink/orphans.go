@@ -7,9 +7,9 @@ import (
 	"sync"
 
 	"writ/actors/entity"
-	"writ/internal/base/storedtext"
-	"writ/internal/base/util/protoref"
-	"writ/internal/base/workerproto"
+	"writ/base/protoref"
+	"writ/base/storedtext"
+	"writ/base/workerproto"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )

@@ -10,9 +10,9 @@ import (
 
 	"google.golang.org/protobuf/encoding/prototext"
 
+	"writ/actors/apps/remote"
 	"writ/actors/entity"
-	"writ/internal/base/workerproto"
-	"writ/internal/kinds/remote"
+	"writ/base/workerproto"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"

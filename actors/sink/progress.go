@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"writ/actors/apps/remote"
 	"writ/actors/entity"
-	"writ/internal/kinds/remote"
 )
 
 // A call can outlast many deliveries. Its sink answers each of them in time with a transient error that reports the

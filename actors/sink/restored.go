@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"slices"
 
-	"writ/internal/base/lineage"
+	"writ/base/lineage"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"

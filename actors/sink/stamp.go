@@ -3,7 +3,7 @@ package sink
 import (
 	"fmt"
 
-	"writ/internal/base/workerproto"
+	"writ/base/workerproto"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 

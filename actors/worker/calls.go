@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/internal/base/workerproto"
+	"writ/base/workerproto"
 )
 
 // calls holds the calls of sink functions, from their start until a node has committed their results. A call with a

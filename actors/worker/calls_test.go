@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"writ/internal/base/workerproto"
+	"writ/base/workerproto"
 )
 
 func TestEachUnconfirmedResultIsLogged(t *testing.T) {

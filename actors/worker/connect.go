@@ -22,14 +22,14 @@ import (
 	"github.com/cenkalti/backoff/v5"
 
 	"writ/actors/entity"
-	"writ/internal/base/platform/socket"
-	"writ/internal/base/util/bearer"
-	"writ/internal/base/util/longlock"
-	"writ/internal/base/util/pause"
-	"writ/internal/base/util/plaintext"
-	"writ/internal/base/util/stack"
-	"writ/internal/base/util/unwanted"
-	"writ/internal/base/workerproto"
+	"writ/base/bearer"
+	"writ/base/longlock"
+	"writ/base/pause"
+	"writ/base/plaintext"
+	"writ/base/socket"
+	"writ/base/stack"
+	"writ/base/unwanted"
+	"writ/base/workerproto"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/internal/base/workerproto"
+	"writ/base/workerproto"
 )
 
 // runFrame runs the tasks of a frame, and returns the encoded frame of their results.

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/workerproto"
+	"writ/base/workerproto"
 	v1 "writ/test/proto/writ/conformance/v1"
 )
 

@@ -11,13 +11,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/apps/manifest"
+	"writ/actors/apps/sinkfunc"
 	"writ/actors/entity"
-	"writ/internal/base/fieldtype"
-	"writ/internal/base/util/truncate"
-	"writ/internal/base/util/unwanted"
-	"writ/internal/base/workerproto"
-	"writ/internal/kinds/apps/manifest"
-	"writ/internal/kinds/sinkfunc"
+	"writ/base/fieldtype"
+	"writ/base/truncate"
+	"writ/base/unwanted"
+	"writ/base/workerproto"
 )
 
 // maxText limits the texts in a function's result, in bytes.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"sync"
 
-	"writ/internal/base/workerproto"
+	"writ/base/workerproto"
 )
 
 // limits enforces the limits of a process's sink functions, and decides which node hears of a free place first. It is

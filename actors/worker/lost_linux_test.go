@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 )
 
 // lossyVendor is an HTTP/2 server whose connections can lose all packets without a reset.

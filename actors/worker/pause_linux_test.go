@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"writ/actors/entity"
-	"writ/internal/base/workerproto"
+	"writ/base/workerproto"
 	v1 "writ/test/proto/writ/conformance/v1"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"writ/actors/entity"
-	"writ/internal/base/workerproto"
+	"writ/base/workerproto"
 )
 
 // missingError aborts a handler that reads data which the node has not sent: a table entry, or the pending

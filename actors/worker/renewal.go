@@ -4,7 +4,7 @@ import (
 	"log/slog"
 	"time"
 
-	"writ/internal/base/workerproto"
+	"writ/base/workerproto"
 )
 
 // followToken handles what a ping says about renewals.

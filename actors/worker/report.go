@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"writ/internal/base/workerproto"
+	"writ/base/workerproto"
 )
 
 // reporter tells one node of the worker's free places and of its stop. Each connection has its own, so that a slow node

@@ -10,9 +10,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/entityext"
-	"writ/internal/base/fieldtype"
-	"writ/internal/base/workerproto"
+	"writ/base/entityext"
+	"writ/base/fieldtype"
+	"writ/base/workerproto"
 )
 
 // encoder adds protobuf messages to a frame that the worker will send to a node, and keeps the first error.

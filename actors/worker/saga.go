@@ -3,8 +3,8 @@ package worker
 import (
 	"errors"
 
-	"writ/internal/base/entityext"
-	"writ/internal/base/workerproto"
+	"writ/base/entityext"
+	"writ/base/workerproto"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

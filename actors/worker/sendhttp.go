@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/internal/base/platform/socket"
-	"writ/internal/base/util/httponce"
-	"writ/internal/base/workerproto"
+	"writ/base/httponce"
+	"writ/base/socket"
+	"writ/base/workerproto"
 )
 
 // SendHTTP is client.Do for a sink function. If no connection was made, the request has certainly had no effect, and

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"writ/base/workerproto"
 	"writ/connectors"
-	"writ/internal/base/workerproto"
 	"writ/internal/node/workersink/funccall"
 	"writ/internal/tools/process/processtest"
 )

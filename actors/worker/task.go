@@ -9,9 +9,9 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
-	"writ/internal/base/entityext"
-	"writ/internal/base/fieldtype"
-	"writ/internal/base/workerproto"
+	"writ/base/entityext"
+	"writ/base/fieldtype"
+	"writ/base/workerproto"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 

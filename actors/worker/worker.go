@@ -22,9 +22,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/apps/manifest"
 	"writ/actors/entity"
-	"writ/internal/base/util/tlsfiles"
-	"writ/internal/kinds/apps/manifest"
+	"writ/base/tlsfiles"
 )
 
 // App is a set of kinds that are deployed together.

@@ -14,9 +14,9 @@ import (
 
 	"golang.org/x/net/http/httpguts"
 
+	"writ/base/httponce"
 	"writ/connectors"
 	"writ/connectors/internal/web"
-	"writ/internal/base/util/httponce"
 )
 
 type settings struct {

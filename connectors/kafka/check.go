@@ -16,9 +16,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"writ/base/advice"
 	"writ/connectors"
 	"writ/connectors/internal/expiry"
-	"writ/internal/base/util/advice"
 )
 
 func (p *producer) Check(ctx context.Context) error {

@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"writ/base/pause"
 	"writ/connectors"
-	"writ/internal/base/util/pause"
 )
 
 const (

@@ -16,8 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"writ/base/wait"
 	"writ/connectors"
-	"writ/internal/base/util/wait"
 	"writ/test/servers"
 )
 

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/internal/base/util/plaintext"
+	"writ/base/plaintext"
 )
 
 // login implements [smtp.Auth] with a mechanism that the server offers.

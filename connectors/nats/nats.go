@@ -15,8 +15,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"writ/base/socket"
 	"writ/connectors"
-	"writ/internal/base/platform/socket"
 )
 
 type publisher struct {

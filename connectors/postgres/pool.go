@@ -10,9 +10,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"writ/base/pgdial"
+	"writ/base/plaintext"
 	"writ/connectors"
-	"writ/internal/base/util/pgdial"
-	"writ/internal/base/util/plaintext"
 )
 
 // Config parses the connection string in a secret. Its errors do not quote the string.

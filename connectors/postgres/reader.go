@@ -9,9 +9,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"writ/base/pause"
+	"writ/base/pgdial"
 	"writ/connectors"
-	"writ/internal/base/util/pause"
-	"writ/internal/base/util/pgdial"
 )
 
 const (

@@ -12,8 +12,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"writ/base/wait"
 	"writ/connectors"
-	"writ/internal/base/util/wait"
 	"writ/test/servers"
 )
 

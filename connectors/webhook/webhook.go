@@ -13,9 +13,9 @@ import (
 	"strings"
 	"time"
 
+	"writ/base/signtime"
 	"writ/connectors"
 	"writ/connectors/internal/web"
-	"writ/internal/base/util/signtime"
 )
 
 type settings struct {

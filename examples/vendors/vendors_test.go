@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"writ/internal/base/workerproto"
-	"writ/internal/kinds/sinkfunc"
+	"writ/actors/apps/sinkfunc"
+	"writ/base/workerproto"
 )
 
 // attempt runs a sink function once.

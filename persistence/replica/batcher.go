@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/fault"
-	"writ/internal/base/format"
+	"writ/base/fault"
+	"writ/base/format"
 	"writ/persistence"
 	"writ/persistence/replica/internal/syncutil"
 	recordv1 "writ/proto/writ/record/v1"

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/internal/base/platform/system"
+	"writ/base/system"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

@@ -11,9 +11,9 @@ import (
 	"slices"
 	"time"
 
-	"writ/internal/base/fault"
-	"writ/internal/base/platform/system"
-	"writ/internal/base/util/pause"
+	"writ/base/fault"
+	"writ/base/pause"
+	"writ/base/system"
 	"writ/persistence"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/raftlog"

@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"writ/internal/base/platform/system"
+	"writ/base/system"
 )
 
 // plantPage writes a dirty page far behind the end of a file, where nothing reads it. It keeps the file's modification

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/internal/base/format"
+	"writ/base/format"
 )
 
 // TestLogTimeIsMonotonic covers that a leadership measures its time by the monotonic

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/internal/base/platform/system"
+	"writ/base/system"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/transport"
 	recordv1 "writ/proto/writ/record/v1"

@@ -8,8 +8,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"writ/internal/base/platform/durable"
-	"writ/internal/base/platform/system"
+	"writ/base/durable"
+	"writ/base/system"
 	"writ/persistence"
 	"writ/persistence/replica/internal/raftlog"
 	"writ/persistence/replica/internal/syncutil"

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"writ/internal/base/platform/system"
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
+	"writ/base/system"
 	"writ/persistence"
 	"writ/persistence/replica/internal/raftlog"
 	"writ/persistence/replica/internal/syncutil"

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"writ/internal/base/platform/system"
+	"writ/base/system"
 	"writ/test/helpers/virtual"
 )
 

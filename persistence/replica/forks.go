@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	"writ/persistence/consensus"
 )
 

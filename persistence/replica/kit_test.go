@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
-	"writ/internal/base/platform/socket"
-	"writ/internal/base/util/wait"
+	"writ/base/format"
+	"writ/base/socket"
+	"writ/base/wait"
 	"writ/persistence/consensus"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"

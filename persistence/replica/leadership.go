@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/fault"
-	"writ/internal/base/util/pause"
+	"writ/base/fault"
+	"writ/base/pause"
 	"writ/persistence/consensus"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/internal/base/platform/socket"
+	"writ/base/socket"
 	"writ/test/helpers/virtual"
 )
 

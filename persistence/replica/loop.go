@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/base/fault"
+	"writ/base/fault"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/raftlog"
 	"writ/persistence/replica/internal/syncutil"

@@ -19,10 +19,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/format"
-	"writ/internal/base/metachange"
-	"writ/internal/base/platform/durable"
-	"writ/internal/base/platform/system"
+	"writ/base/durable"
+	"writ/base/format"
+	"writ/base/metachange"
+	"writ/base/system"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/raftlog"
 	"writ/persistence/replica/internal/syncutil"

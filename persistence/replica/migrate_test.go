@@ -13,9 +13,9 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"writ/internal/base/format"
-	"writ/internal/base/format/former"
-	"writ/internal/base/platform/system"
+	"writ/base/format"
+	"writ/base/format/former"
+	"writ/base/system"
 	"writ/persistence"
 	"writ/persistence/persistencetest"
 	"writ/test/helpers/virtual"

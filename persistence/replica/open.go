@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"writ/internal/base/platform/durable"
-	"writ/internal/base/platform/system"
-	"writ/internal/base/util/pause"
+	"writ/base/durable"
+	"writ/base/pause"
+	"writ/base/system"
 	"writ/persistence"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/raftlog"

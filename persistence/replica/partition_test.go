@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/platform/socket"
+	"writ/base/socket"
 	"writ/test/helpers/virtual"
 )
 

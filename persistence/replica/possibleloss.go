@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/internal/base/platform/durable"
+	"writ/base/durable"
 )
 
 const (

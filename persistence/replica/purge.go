@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	"writ/persistence/replica/internal/raftlog"
 	nodev1 "writ/proto/writ/node/v1"
 )

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
+	"writ/base/format"
 	"writ/persistence/replica/internal/syncutil"
 	"writ/test/helpers/virtual"
 )

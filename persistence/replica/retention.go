@@ -6,7 +6,7 @@ import (
 	"log/slog"
 	"time"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	"writ/persistence/replica/internal/syncutil"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"writ/internal/base/format"
+	"writ/base/format"
 )
 
 func TestRounds(t *testing.T) {

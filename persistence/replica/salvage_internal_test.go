@@ -9,8 +9,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/format"
-	"writ/internal/base/util/protoref"
+	"writ/base/format"
+	"writ/base/protoref"
 	"writ/persistence"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/raftlog"

@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"strconv"
 
-	"writ/internal/base/platform/durable"
-	"writ/internal/base/platform/system"
+	"writ/base/durable"
+	"writ/base/system"
 	"writ/persistence"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/raftlog"

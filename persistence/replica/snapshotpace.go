@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 )
 
 const (

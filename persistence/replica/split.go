@@ -11,8 +11,8 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 
-	"writ/internal/base/fault"
-	"writ/internal/base/task"
+	"writ/base/fault"
+	"writ/base/task"
 	"writ/persistence"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/syncutil"

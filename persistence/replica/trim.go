@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	"writ/persistence/consensus"
 )
 

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 )
 
 // busyFlushStalls is how many times Timing.FlushStall a flush may take on a disk that is saturated, but works.

@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/internal/base/platform/durable"
-	"writ/internal/base/platform/system"
-	"writ/internal/base/util/pause"
+	"writ/base/durable"
+	"writ/base/pause"
+	"writ/base/system"
 	"writ/persistence"
 )
 

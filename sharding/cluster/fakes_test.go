@@ -18,8 +18,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
-	"writ/internal/base/metachange"
+	"writ/base/format"
+	"writ/base/metachange"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/slowness"
 )

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/util/longlock"
+	"writ/base/longlock"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

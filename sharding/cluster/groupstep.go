@@ -7,7 +7,7 @@ import (
 	"log/slog"
 	"slices"
 
-	"writ/internal/base/fault"
+	"writ/base/fault"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

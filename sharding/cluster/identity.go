@@ -14,9 +14,9 @@ import (
 
 	"github.com/gofrs/flock"
 
-	"writ/internal/base/format"
-	"writ/internal/base/platform/durable"
-	"writ/internal/base/platform/system"
+	"writ/base/durable"
+	"writ/base/format"
+	"writ/base/system"
 )
 
 // Identity is a node's persistent identity, which is stored in its data directory. It consists of the node's

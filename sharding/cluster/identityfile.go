@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"writ/internal/base/platform/durable"
-	"writ/internal/base/platform/system"
+	"writ/base/durable"
+	"writ/base/system"
 )
 
 func readIdentity(path string) (identityRecord, error) {

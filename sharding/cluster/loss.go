@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"time"
 
-	"writ/internal/base/platform/durable"
-	"writ/internal/base/platform/system"
+	"writ/base/durable"
+	"writ/base/system"
 )
 
 // loss records that an incarnation has lost its log, and with it the knowledge of its votes and

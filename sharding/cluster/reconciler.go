@@ -13,7 +13,7 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 
-	"writ/internal/base/util/longlock"
+	"writ/base/longlock"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
 )

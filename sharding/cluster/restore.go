@@ -12,8 +12,8 @@ import (
 
 	"github.com/gofrs/flock"
 
-	"writ/internal/base/platform/durable"
-	"writ/internal/base/platform/system"
+	"writ/base/durable"
+	"writ/base/system"
 )
 
 // restoringDir is a subdirectory that exists in a data directory for the duration of a restore.

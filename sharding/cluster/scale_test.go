@@ -13,7 +13,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/format"
+	"writ/base/format"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -7,7 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"writ/internal/base/platform/durable"
+	"writ/base/durable"
 )
 
 // securedFile exists in a data directory that has run with tokens. It is no part of the identity file, from which

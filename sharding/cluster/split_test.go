@@ -14,10 +14,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
-	"writ/internal/base/shardmap"
+	"writ/base/format"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
+	"writ/sharding/shardmap"
 )
 
 // splitRig is a controller whose nodes report what a test tells them to. By default every shard

@@ -9,9 +9,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/shardmap"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
+	"writ/sharding/shardmap"
 )
 
 const (

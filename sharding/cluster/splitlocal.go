@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"log/slog"
 
-	"writ/internal/base/shardmap"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding/shardmap"
 )
 
 // LocalSplits tells this node's replicas which splits are running. The replicas then carry out each split by

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/internal/base/fault"
+	"writ/base/fault"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
 )

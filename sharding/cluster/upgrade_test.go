@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
+	"writ/base/format"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

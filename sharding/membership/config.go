@@ -13,7 +13,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"writ/internal/base/platform/socket"
+	"writ/base/socket"
 )
 
 // Member is a node's description of itself. Addresses are host:port. An empty or unspecified host (0.0.0.0)

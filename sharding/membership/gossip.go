@@ -18,7 +18,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"writ/internal/base/fault"
+	"writ/base/fault"
 )
 
 // Gossip runs the gossip protocol for this node. It is safe for concurrent use.

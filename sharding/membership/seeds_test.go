@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 )
 
 // balancer passes TCP connections on to an address.

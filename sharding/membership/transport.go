@@ -11,8 +11,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"writ/internal/base/platform/socket"
-	"writ/internal/base/platform/system"
+	"writ/base/socket"
+	"writ/base/system"
 )
 
 // transport wraps memberlist's transport so that dials are cancelled when the node closes, and so that tests

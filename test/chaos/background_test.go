@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"writ/actors/client"
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 )
 
 // The tests of this file measure how much throughput background work takes from 64 clients.

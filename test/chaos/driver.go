@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 )
 
 // Addrs are the addresses by which a node is reached from here, host:port.

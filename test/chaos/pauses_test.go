@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"writ/actors/client"
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 )
 
 // The tests of this file measure for how long shards do not answer. No round is left out: the limit applies to

@@ -12,7 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"writ/internal/base/format"
+	"writ/base/format"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/releases"
 )

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 )
 
 // terminal runs scripts in an empty directory outside the checkout, with writ on the path. $TREE is the checkout.

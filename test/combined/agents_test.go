@@ -14,8 +14,8 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/worker"
-	"writ/internal/base/entityext"
-	"writ/internal/base/problem"
+	"writ/base/entityext"
+	"writ/base/problem"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 	"writ/test/check"

@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"writ/actors/client"
+	points "writ/base/fault"
+	"writ/base/heap"
 	"writ/cmd/node/node"
-	points "writ/internal/base/fault"
-	"writ/internal/base/platform/heap"
 	"writ/test/helpers/secured"
 )
 

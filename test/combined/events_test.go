@@ -3,7 +3,7 @@ package combined
 import (
 	"testing"
 
-	points "writ/internal/base/fault"
+	points "writ/base/fault"
 	"writ/test/faults"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	points "writ/internal/base/fault"
+	points "writ/base/fault"
 	"writ/sharding"
 	"writ/test/helpers/virtual"
 )

@@ -11,9 +11,9 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/worker"
-	"writ/internal/base/shardmap"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
+	"writ/sharding/shardmap"
 	v1 "writ/test/proto/writ/combined/v1"
 )
 

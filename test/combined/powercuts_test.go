@@ -16,7 +16,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	points "writ/internal/base/fault"
+	points "writ/base/fault"
 	"writ/internal/tools/suite"
 	"writ/persistence"
 	"writ/persistence/persistencetest"

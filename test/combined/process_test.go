@@ -17,9 +17,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	points "writ/base/fault"
+	"writ/base/socket"
 	"writ/internal/api/route"
-	points "writ/internal/base/fault"
-	"writ/internal/base/platform/socket"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/virtual"
 )

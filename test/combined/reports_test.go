@@ -15,7 +15,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/internal/base/util/protoref"
+	"writ/base/protoref"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/secured"

@@ -4,8 +4,8 @@ import (
 	"slices"
 	_ "unsafe" // for go:linkname
 
+	"writ/actors/apps/saga"
 	"writ/actors/entity"
-	"writ/internal/kinds/saga"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

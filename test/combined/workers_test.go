@@ -17,8 +17,8 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	"writ/actors/apps/manifest"
 	"writ/actors/worker"
-	"writ/internal/kinds/apps/manifest"
 	nodev1 "writ/proto/writ/node/v1"
 	v1 "writ/test/proto/writ/combined/v1"
 )

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"writ/actors/client"
+	formats "writ/base/format"
 	"writ/cmd/node/node"
-	formats "writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
 	"writ/test/helpers/secured"

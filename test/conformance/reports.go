@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"writ/internal/base/workerproto"
+	"writ/base/workerproto"
 	v1 "writ/test/proto/writ/conformance/v1"
 )
 

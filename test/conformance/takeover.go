@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/internal/base/workerproto"
+	"writ/base/workerproto"
 	v1 "writ/test/proto/writ/conformance/v1"
 )
 

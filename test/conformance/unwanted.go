@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/workerproto"
+	"writ/base/workerproto"
 	v1 "writ/test/proto/writ/conformance/v1"
 )
 

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"writ/internal/base/util/advice"
-	"writ/internal/base/util/wait"
+	"writ/base/advice"
+	"writ/base/wait"
 	"writ/test/servers"
 )
 

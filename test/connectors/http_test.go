@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"writ/base/entityext"
 	"writ/connectors/webhook"
-	"writ/internal/base/entityext"
 	"writ/test/servers"
 )
 

@@ -17,7 +17,7 @@ import (
 	"testing"
 
 	"writ/actors/client"
-	"writ/internal/base/fault"
+	"writ/base/fault"
 	accountv1 "writ/proto/writ/account/v1"
 	"writ/test/chaos"
 	"writ/test/servers"

@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"testing"
 
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 	"writ/internal/services/backup/objectstore"
 	"writ/internal/tools/process"
 	"writ/internal/tools/process/processtest"

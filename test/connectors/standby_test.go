@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"testing"
 
+	"writ/base/wait"
 	"writ/connectors"
-	"writ/internal/base/util/wait"
 	"writ/test/servers"
 )
 

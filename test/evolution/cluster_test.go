@@ -12,10 +12,10 @@ import (
 	"testing"
 
 	"writ/actors/account"
+	"writ/base/wait"
 	"writ/cmd/node/cli"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
-	"writ/internal/base/util/wait"
 	"writ/internal/tools/process"
 	"writ/internal/tools/process/processtest"
 )

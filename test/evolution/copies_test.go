@@ -21,9 +21,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"writ/actors/account"
+	"writ/base/wait"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
-	"writ/internal/base/util/wait"
 	"writ/test/servers"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 )
 
 // TestSinkSendsAnotherAppsNewField passes a reply on to a sink while the two apps' copies of it change.

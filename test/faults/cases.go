@@ -1,6 +1,6 @@
 package faults
 
-import "writ/internal/base/fault"
+import "writ/base/fault"
 
 // Victim says which process a case kills.
 type Victim string

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"writ/internal/base/fault"
+	"writ/base/fault"
 	"writ/test/faults"
 )
 
@@ -38,7 +38,7 @@ func pointsInCode(t *testing.T) map[string]bool {
 	t.Helper()
 	root := filepath.Join("..", "..")
 	used := map[string]bool{}
-	for _, dir := range []string{"actors", "cmd", "internal", "persistence", "sharding"} {
+	for _, dir := range []string{"actors", "base", "cmd", "internal", "persistence", "sharding"} {
 		err := filepath.WalkDir(filepath.Join(root, dir), func(path string, e fs.DirEntry, err error) error {
 			if err != nil || e.IsDir() || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 				return err

@@ -1,4 +1,4 @@
-// Package faults kills real processes at the named points of internal/base/fault and
+// Package faults kills real processes at the named points of base/fault and
 // shows that nothing is lost, doubled or torn. [Cases] says which test attacks
 // which point; a point that is not there, in [LeftToCombined] or in [LeftToPowerCuts] fails `make test-rest`.
 // The tests that run processes need the build tag "faults": `make faults`.

@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/fault"
-	"writ/internal/base/util/wait"
+	"writ/base/fault"
+	"writ/base/wait"
 	"writ/sharding"
 	"writ/test/chaos"
 	"writ/test/faults"

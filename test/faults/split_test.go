@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"writ/actors/client"
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 	"writ/test/chaos"
 	"writ/test/check"
 	"writ/test/faults"

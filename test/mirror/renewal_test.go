@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"writ/actors/account"
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 	"writ/internal/tools/process"
 	"writ/test/helpers/secured"
 	"writ/test/servers"

@@ -14,8 +14,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"writ/actors/client"
+	"writ/base/wait"
 	"writ/cmd/node/nodetest"
-	"writ/internal/base/util/wait"
 	"writ/internal/tools/process/processtest"
 	testingv1 "writ/test/proto/writ/testing/v1"
 )

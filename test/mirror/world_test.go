@@ -20,10 +20,10 @@ import (
 
 	"writ/actors/account"
 	"writ/actors/entity"
+	"writ/base/wait"
 	"writ/cmd/node/cli"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
-	"writ/internal/base/util/wait"
 	"writ/internal/tools/process"
 	"writ/internal/tools/process/processtest"
 	"writ/test/helpers/secured"

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"writ/internal/base/problem"
+	"writ/base/problem"
 )
 
 const (

@@ -20,7 +20,7 @@ func TestReferenceIsComplete(t *testing.T) {
 	testHelpers := regexp.MustCompile(`/(fault|wait|processtest|suite)/`)
 	for page, pattern := range patterns {
 		defined, found := read(t, "docs/reference/"+page), 0
-		for _, dir := range []string{"actors", "cmd", "connectors", "internal", "persistence", "sharding"} {
+		for _, dir := range []string{"actors", "base", "cmd", "connectors", "internal", "persistence", "sharding"} {
 			walk(t, filepath.Join(root, dir), ".go", func(path, text string) {
 				if strings.HasSuffix(path, "_test.go") || testHelpers.MatchString(path) {
 					return // only Writ's own tests use these

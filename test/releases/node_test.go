@@ -13,8 +13,8 @@ import (
 	"sync"
 	"testing"
 
+	"writ/base/wait"
 	"writ/cmd/node/cli"
-	"writ/internal/base/util/wait"
 	"writ/test/chaos"
 	"writ/test/releases/sample"
 )

@@ -3,8 +3,8 @@ package sdk
 import (
 	"testing"
 
-	"writ/internal/kinds/apps"
-	"writ/internal/kinds/apps/manifest"
+	"writ/actors/apps"
+	"writ/actors/apps/manifest"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/deploycheck"
 	nodev1 "writ/proto/writ/node/v1"

@@ -13,9 +13,9 @@ import (
 	"testing"
 
 	"writ/actors/entity"
+	"writ/base/wait"
 	"writ/cmd/node/node"
 	"writ/cmd/node/testruntime"
-	"writ/internal/base/util/wait"
 	"writ/internal/tools/process"
 	"writ/internal/tools/process/processtest"
 	"writ/test/conformance"

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/base/pause"
+	"writ/base/wait"
 	"writ/cmd/node/node"
-	"writ/internal/base/util/pause"
-	"writ/internal/base/util/wait"
 	"writ/internal/tools/process"
 	"writ/test/helpers/keycloak"
 	"writ/test/helpers/secured"

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 	"writ/internal/tools/process"
 	"writ/internal/tools/process/processtest"
 	"writ/test/chaos"

@@ -22,8 +22,8 @@ import (
 
 	"writ/actors/account"
 	"writ/actors/entity"
+	"writ/base/wait"
 	"writ/cmd/node/node"
-	"writ/internal/base/util/wait"
 	"writ/internal/tools/adminclient"
 	"writ/test/helpers/certs"
 	"writ/test/helpers/secured"

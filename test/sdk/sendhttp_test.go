@@ -20,12 +20,12 @@ import (
 
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"writ/actors/apps/sinkfunc"
 	"writ/actors/entity"
 	"writ/actors/worker"
+	"writ/base/workerproto"
 	"writ/connectors"
 	"writ/connectors/httpcall"
-	"writ/internal/base/workerproto"
-	"writ/internal/kinds/sinkfunc"
 	"writ/internal/node/workersink/funccall"
 )
 

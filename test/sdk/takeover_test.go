@@ -17,8 +17,8 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/worker"
-	"writ/internal/base/util/pause"
-	"writ/internal/base/util/wait"
+	"writ/base/pause"
+	"writ/base/wait"
 	"writ/internal/tools/process"
 	"writ/internal/tools/process/processtest"
 	"writ/test/helpers/secured"

@@ -14,8 +14,8 @@ import (
 	"testing"
 
 	"writ/actors/account"
-	"writ/internal/base/util/bearer"
-	"writ/internal/base/util/pause"
+	"writ/base/bearer"
+	"writ/base/pause"
 	"writ/test/helpers/secured"
 )
 

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"writ/internal/kinds/apps/manifest"
+	"writ/actors/apps/manifest"
 	"writ/test/conformance"
 )
 

@@ -17,10 +17,10 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
+	"writ/base/bearer"
+	"writ/base/pause"
 	"writ/cmd/node/node"
 	"writ/internal/api/oidc"
-	"writ/internal/base/util/bearer"
-	"writ/internal/base/util/pause"
 	"writ/internal/services/backup"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"

@@ -17,10 +17,10 @@ import (
 	"writ/actors/account"
 	"writ/actors/client"
 	"writ/actors/entity"
+	"writ/base/pause"
+	"writ/base/socket"
 	"writ/cmd/node/cli"
 	"writ/cmd/node/node"
-	"writ/internal/base/platform/socket"
-	"writ/internal/base/util/pause"
 	"writ/test/helpers/issuer"
 	"writ/test/helpers/secured"
 )

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/util/fakeleader"
+	"writ/base/fakeleader"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/internal/base/util/protoref"
+	"writ/base/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

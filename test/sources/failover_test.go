@@ -13,7 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 	"writ/test/servers"

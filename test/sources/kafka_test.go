@@ -17,7 +17,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 	"writ/internal/tools/adminclient"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"

@@ -16,8 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"writ/actors/apps/definitions"
 	"writ/actors/client"
-	"writ/internal/kinds/definitions"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"

@@ -20,8 +20,8 @@ import (
 
 	"writ/actors/account"
 	"writ/actors/client"
+	"writ/base/wait"
 	"writ/cmd/node/node"
-	"writ/internal/base/util/wait"
 	"writ/internal/tools/adminclient"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"

@@ -14,11 +14,11 @@ var (
 		// These do not run in a node.
 		"actors/(client|worker|entitytest)/", "cmd/node/(cli|testruntime)/", "examples/", "internal/tools/", "internal/services/backup/",
 		// This is the raw clock, which .golangci.yml guards.
-		"internal/base/fault/",
+		"base/fault/",
 		// This reports what TLS decides. TLS must work before clocks can be compared, so it uses the machine's.
 		"internal/api/keys/compare.go",
 		// These times name files or pace local work, and no other node reads them as dates.
-		"persistence/replica/", "sharding/cluster/loss.go", "actors/sink/throttle.go", "internal/kinds/remote/suspects.go",
+		"persistence/replica/", "sharding/cluster/loss.go", "actors/sink/throttle.go", "actors/apps/remote/suspects.go",
 	}, "|") + ")")
 
 	dateMethod  = regexp.MustCompile(`^(Unix.*|UTC|Format|Round|Truncate|Sub|Before|After|Now|New|Since|Until)$`)

@@ -12,18 +12,18 @@ import (
 	"strings"
 	"testing"
 
-	"writ/internal/base/format"
+	"writ/base/format"
 )
 
 // Only the code that reads old data knows the formats below format.Oldest, or their layouts.
 func TestOldFormatsStayInTheirFiles(t *testing.T) {
 	importers := map[string][]string{
-		"writ/internal/base/format/former": {
+		"writ/base/format/former": {
 			"persistence/internal/machine/former.go", // replays old log entries
 			"persistence/internal/codec/legacy.go",   // an old header has fewer hashes
 			"persistence/internal/filecopy/split.go", // divides a shard that an old version has sealed
 			"actors/sink/legacy.go",                  // a stored definition keeps its defaults
-			"internal/kinds/definitions/legacy.go",   // the same
+			"actors/apps/definitions/legacy.go",      // the same
 			"internal/services/backup/restore/",      // restores old backups
 		},
 		"writ/persistence/internal/oldlayout": {"persistence/internal/shardfile/"},
@@ -61,7 +61,7 @@ func TestOldFormatsStayInTheirFiles(t *testing.T) {
 
 // A feature that every cluster has needs no gate.
 func TestNoGateIsAlwaysOpen(t *testing.T) {
-	source, err := os.ReadFile("../../internal/base/format/format.go")
+	source, err := os.ReadFile("../../base/format/format.go")
 	if err != nil {
 		t.Fatal(err)
 	}

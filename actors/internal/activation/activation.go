@@ -9,6 +9,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/apps/saga"
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
@@ -16,13 +17,12 @@ import (
 	"writ/actors/internal/purge"
 	"writ/actors/internal/relay"
 	"writ/actors/internal/timerqueue"
-	"writ/internal/base/entityext"
-	"writ/internal/base/shardmap"
-	"writ/internal/base/util/protoref"
-	"writ/internal/kinds/saga"
+	"writ/base/entityext"
+	"writ/base/protoref"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding/shardmap"
 )
 
 // activation is the in-memory actor of one entity during one Raft term. It owns the entity's state and the

@@ -3,8 +3,8 @@ package activation
 import (
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
-	"writ/internal/base/entityext"
-	"writ/internal/base/timerrole"
+	"writ/base/entityext"
+	"writ/base/timerrole"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"writ/actors/internal/admission"
-	"writ/internal/base/timerrole"
+	"writ/base/timerrole"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 )

@@ -4,7 +4,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/entityext"
+	"writ/base/entityext"
 )
 
 // redefined reports whether a deploy has added, changed or removed the entity's kind since the activation

@@ -6,7 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/entityext"
+	"writ/base/entityext"
 )
 
 // keyCost is the approximate number of bytes that storing one command's key takes.

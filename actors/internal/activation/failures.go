@@ -8,9 +8,9 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/ports"
-	"writ/internal/base/codefailure"
-	"writ/internal/base/entityext"
-	"writ/internal/base/problem"
+	"writ/base/codefailure"
+	"writ/base/entityext"
+	"writ/base/problem"
 	writv1 "writ/proto/writ/v1"
 )
 

@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"strings"
 
-	"writ/internal/base/util/protoref"
+	"writ/base/protoref"
 )
 
 // logOnCommit arranges for a handler's log lines to be written if p, the proposal that holds the handler's

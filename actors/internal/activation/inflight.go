@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"writ/actors/entity"
-	"writ/internal/base/util/protoref"
+	"writ/base/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

@@ -3,7 +3,7 @@ package activation
 import (
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/entityext"
+	"writ/base/entityext"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
+	"writ/actors/apps/saga"
 	"writ/actors/entity"
-	"writ/internal/base/appmetrics"
-	"writ/internal/kinds/saga"
+	"writ/base/appmetrics"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

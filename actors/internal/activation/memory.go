@@ -12,7 +12,7 @@ import (
 	"writ/actors/internal/admission"
 	"writ/actors/internal/purge"
 	"writ/actors/internal/timerqueue"
-	"writ/internal/base/entityext"
+	"writ/base/entityext"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"

@@ -15,7 +15,7 @@ import (
 	"writ/actors/internal/purge"
 	"writ/actors/internal/relay"
 	"writ/actors/internal/timerqueue"
-	"writ/internal/base/util/truncate"
+	"writ/base/truncate"
 	writv1 "writ/proto/writ/v1"
 )
 

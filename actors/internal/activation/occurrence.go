@@ -7,7 +7,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/nanos"
-	"writ/internal/base/util/zones"
+	"writ/base/zones"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

@@ -14,7 +14,7 @@ import (
 	"writ/actors/internal/purge"
 	"writ/actors/internal/relay"
 	"writ/actors/internal/small"
-	"writ/internal/base/util/protoref"
+	"writ/base/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

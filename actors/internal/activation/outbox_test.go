@@ -6,7 +6,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/relay"
-	"writ/internal/base/util/protoref"
+	"writ/base/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

@@ -7,8 +7,8 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/nanos"
-	"writ/internal/base/entityext"
-	"writ/internal/base/lineage"
+	"writ/base/entityext"
+	"writ/base/lineage"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
 )

@@ -9,11 +9,11 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/apps/journal"
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
-	"writ/internal/base/entityext"
-	"writ/internal/base/fieldtype"
-	"writ/internal/kinds/journal"
+	"writ/base/entityext"
+	"writ/base/fieldtype"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"

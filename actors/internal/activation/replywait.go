@@ -9,8 +9,8 @@ import (
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
 	"writ/actors/internal/ports"
-	"writ/internal/base/fault"
-	"writ/internal/base/fault/boundary"
+	"writ/base/fault"
+	"writ/base/fault/boundary"
 )
 
 // The calls that wait for a deferred reply are tracked only in memory. Their commands have already taken

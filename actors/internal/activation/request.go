@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
-	"writ/internal/base/fieldtype"
-	"writ/internal/base/util/truncate"
+	"writ/base/fieldtype"
+	"writ/base/truncate"
 )
 
 // typeName returns the full name of the message in an Any.

@@ -9,10 +9,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/apps/journal"
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
-	"writ/internal/base/entityext"
-	"writ/internal/kinds/journal"
+	"writ/base/entityext"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/ports"
-	"writ/internal/base/problem"
-	"writ/internal/base/util/plural"
+	"writ/base/plural"
+	"writ/base/problem"
 	writv1 "writ/proto/writ/v1"
 )
 

@@ -10,11 +10,11 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/apps/saga"
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
-	"writ/internal/base/entityext"
-	"writ/internal/base/lineage"
-	"writ/internal/kinds/saga"
+	"writ/base/entityext"
+	"writ/base/lineage"
 	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"

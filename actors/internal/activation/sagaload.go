@@ -4,9 +4,9 @@ import (
 	"slices"
 	"time"
 
+	"writ/actors/apps/saga"
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
-	"writ/internal/kinds/saga"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )

@@ -9,13 +9,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/apps/saga"
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
-	"writ/internal/base/appmetrics"
-	"writ/internal/base/cause"
-	"writ/internal/base/entityext"
-	"writ/internal/base/timerrole"
-	"writ/internal/kinds/saga"
+	"writ/base/appmetrics"
+	"writ/base/cause"
+	"writ/base/entityext"
+	"writ/base/timerrole"
 	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"

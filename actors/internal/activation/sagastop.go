@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/entityext"
+	"writ/base/entityext"
 )
 
 const (

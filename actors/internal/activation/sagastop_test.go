@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"writ/actors/entity"
-	"writ/internal/base/entityext"
+	"writ/base/entityext"
 	v1 "writ/test/proto/writ/testing/v1"
 )
 

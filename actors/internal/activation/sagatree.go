@@ -9,11 +9,11 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/apps/saga"
 	"writ/actors/entity"
-	"writ/internal/base/appmetrics"
-	"writ/internal/base/cause"
-	"writ/internal/base/entityext"
-	"writ/internal/kinds/saga"
+	"writ/base/appmetrics"
+	"writ/base/cause"
+	"writ/base/entityext"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

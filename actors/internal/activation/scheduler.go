@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"writ/actors/internal/admission"
-	"writ/internal/base/delay"
+	"writ/base/delay"
 )
 
 const (

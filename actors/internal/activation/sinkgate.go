@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"writ/actors/sink"
+	"writ/base/pause"
 	"writ/connectors"
-	"writ/internal/base/util/pause"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 )
 
 func TestHandoverHoldsOnlyTheSinksWithLongCalls(t *testing.T) {

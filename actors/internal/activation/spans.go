@@ -5,7 +5,7 @@ import (
 	"log/slog"
 
 	"writ/actors/internal/spanattr"
-	"writ/internal/base/util/trace"
+	"writ/base/trace"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

@@ -9,7 +9,7 @@ import (
 	"writ/actors/internal/admission"
 	"writ/actors/internal/nanos"
 	"writ/actors/internal/timerqueue"
-	"writ/internal/base/timerrole"
+	"writ/base/timerrole"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"writ/internal/base/util/truncate"
+	"writ/base/truncate"
 )
 
 type runFunc func()

@@ -8,8 +8,8 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/config"
 	"writ/actors/internal/ports"
-	"writ/internal/base/delay"
-	"writ/internal/base/task"
+	"writ/base/delay"
+	"writ/base/task"
 )
 
 // Call is one request to an entity, such as a command, a read or a delivery of events. It passes from the

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/internal/base/delay"
+	"writ/base/delay"
 )
 
 const (

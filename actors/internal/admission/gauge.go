@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 
 	"writ/actors/entity"
-	"writ/internal/base/util/fair"
+	"writ/base/fair"
 )
 
 // Gauge counts work in progress and its bytes. It is safe for concurrent use.

@@ -7,7 +7,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/small"
-	"writ/internal/base/delay"
+	"writ/base/delay"
 )
 
 // Queue holds the calls that wait for one entity, in one line for each Class. The shard actor adds calls, and the

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"writ/internal/base/delay"
+	"writ/base/delay"
 )
 
 const (

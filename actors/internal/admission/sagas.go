@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/delay"
-	"writ/internal/base/problem"
-	"writ/internal/base/util/fair"
+	"writ/base/delay"
+	"writ/base/fair"
+	"writ/base/problem"
 	writv1 "writ/proto/writ/v1"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/internal/base/delay"
+	"writ/base/delay"
 )
 
 const (

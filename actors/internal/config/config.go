@@ -9,19 +9,19 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 
+	"writ/actors/apps/journal"
 	"writ/actors/entity"
 	"writ/actors/internal/ports"
 	"writ/actors/sink"
-	"writ/internal/base/appmetrics"
-	"writ/internal/base/codefailure"
-	"writ/internal/base/format"
-	"writ/internal/base/lineage"
-	"writ/internal/base/shardmap"
-	"writ/internal/base/task"
-	"writ/internal/base/util/trace"
-	"writ/internal/kinds/journal"
+	"writ/base/appmetrics"
+	"writ/base/codefailure"
+	"writ/base/format"
+	"writ/base/lineage"
+	"writ/base/task"
+	"writ/base/trace"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
+	"writ/sharding/shardmap"
 )
 
 // Config configures a runtime. Registry and Transport are required.

@@ -8,7 +8,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/relay"
-	"writ/internal/base/util/truncate"
+	"writ/base/truncate"
 )
 
 // maxFailures limits, per shard, the number of lanes for which a failed removal is remembered.

@@ -10,8 +10,8 @@ import (
 	"writ/actors/internal/admission"
 	"writ/actors/internal/nanos"
 	"writ/actors/internal/timerqueue"
-	"writ/internal/base/task"
-	"writ/internal/base/timerrole"
+	"writ/base/task"
+	"writ/base/timerrole"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

@@ -2,7 +2,7 @@ package purge
 
 import (
 	"writ/actors/entity"
-	"writ/internal/base/timerrole"
+	"writ/base/timerrole"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )

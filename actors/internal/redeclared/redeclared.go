@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/actors/entity"
-	"writ/internal/base/fieldtype"
+	"writ/base/fieldtype"
 )
 
 // A note follows the first of a key's one or two fingerprints, where entity.SameCommand does not look. Its length

@@ -12,7 +12,7 @@ import (
 	"writ/actors/internal/actorsystem"
 	"writ/actors/internal/config"
 	"writ/actors/internal/ports"
-	"writ/internal/base/util/fair"
+	"writ/base/fair"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/ports"
 	"writ/actors/internal/small"
-	"writ/internal/base/timerrole"
+	"writ/base/timerrole"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

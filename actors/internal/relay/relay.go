@@ -13,7 +13,7 @@ import (
 	"writ/actors/internal/config"
 	"writ/actors/internal/ports"
 	"writ/actors/internal/small"
-	"writ/internal/base/util/protoref"
+	"writ/base/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"writ/internal/base/util/stack"
+	"writ/base/stack"
 )
 
 // A batch is open until its slowest lane is answered. For each open batch beyond maxOpenBatches, a route (the queue

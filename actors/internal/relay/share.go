@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"writ/actors/entity"
-	"writ/internal/base/util/fair"
+	"writ/base/fair"
 )
 
 // This file divides the room of a kind between its entities and tenants, so that the lanes to one slow entity do

@@ -5,8 +5,8 @@ import (
 	"log/slog"
 
 	"writ/actors/internal/spanattr"
-	"writ/internal/base/util/protoref"
-	"writ/internal/base/util/trace"
+	"writ/base/protoref"
+	"writ/base/trace"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

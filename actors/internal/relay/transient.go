@@ -7,7 +7,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/internal/base/util/truncate"
+	"writ/base/truncate"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

@@ -3,10 +3,10 @@ package relay
 import (
 	"context"
 
+	"writ/actors/apps/saga"
 	"writ/actors/entity"
 	"writ/actors/internal/ports"
-	"writ/internal/base/timerrole"
-	"writ/internal/kinds/saga"
+	"writ/base/timerrole"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/internal/base/task"
-	"writ/internal/base/timerrole"
+	"writ/base/task"
+	"writ/base/timerrole"
 )
 
 const (

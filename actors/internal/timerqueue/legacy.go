@@ -3,7 +3,7 @@ package timerqueue
 import (
 	"time"
 
-	"writ/internal/base/timerrole"
+	"writ/base/timerrole"
 )
 
 // Before format 10, timelines and claims were stored among the timers. Their entities remove those, in a pass that waits

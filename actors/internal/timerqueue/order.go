@@ -4,7 +4,7 @@ import (
 	"hash/maphash"
 
 	"writ/actors/entity"
-	"writ/internal/base/timerrole"
+	"writ/base/timerrole"
 )
 
 // An entity's timers keep their order by one rule: once a pass has left one of them behind, it holds the entity, and

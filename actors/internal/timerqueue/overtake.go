@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/timerrole"
+	"writ/base/timerrole"
 )
 
 // Two passes overtake a long main pass, so that a backlog of timers delays only its owner. One fires the timers of sagas,

@@ -7,7 +7,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
-	"writ/internal/base/timerrole"
+	"writ/base/timerrole"
 )
 
 // pass fires some of the due timers, earliest first, one page at a time. It can run again once it has ended.

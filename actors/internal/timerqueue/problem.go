@@ -3,8 +3,8 @@ package timerqueue
 import (
 	"time"
 
-	"writ/internal/base/storedtext"
-	"writ/internal/base/timerrole"
+	"writ/base/storedtext"
+	"writ/base/timerrole"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

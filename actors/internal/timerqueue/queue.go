@@ -15,9 +15,9 @@ import (
 	"writ/actors/internal/config"
 	"writ/actors/internal/nanos"
 	"writ/actors/internal/ports"
-	"writ/internal/base/entityext"
-	"writ/internal/base/task"
-	"writ/internal/base/timerrole"
+	"writ/base/entityext"
+	"writ/base/task"
+	"writ/base/timerrole"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/ports"
-	"writ/internal/base/util/truncate"
+	"writ/base/truncate"
 )
 
 const (

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"sort"
 
-	"writ/internal/base/task"
-	"writ/internal/base/timerrole"
+	"writ/base/task"
+	"writ/base/timerrole"
 )
 
 const (

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/platform/system"
-	"writ/internal/base/task"
-	"writ/internal/base/timerrole"
+	"writ/base/system"
+	"writ/base/task"
+	"writ/base/timerrole"
 )
 
 // crowdedIndex has the same backlog for every search, and takes a millisecond for each read.

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"writ/internal/kinds/apps"
-	"writ/internal/kinds/schema"
+	"writ/actors/apps"
+	"writ/actors/apps/schema"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/deploycheck"
 	appv1 "writ/proto/writ/app/v1"

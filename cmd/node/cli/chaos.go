@@ -15,9 +15,9 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"writ/actors/apps/manifest"
+	"writ/base/system"
 	"writ/cmd/node/node"
-	"writ/internal/base/platform/system"
-	"writ/internal/kinds/apps/manifest"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/chaos"
 )

@@ -8,10 +8,10 @@ import (
 	"github.com/alecthomas/kong"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"writ/actors/apps"
+	"writ/actors/apps/schema"
 	"writ/actors/sink"
-	"writ/internal/base/util/plural"
-	"writ/internal/kinds/apps"
-	"writ/internal/kinds/schema"
+	"writ/base/plural"
 	"writ/internal/node/workersink"
 	"writ/internal/services/readers"
 	"writ/internal/tools/adminclient"

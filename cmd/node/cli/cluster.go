@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/base/problem"
+	"writ/base/problem"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"

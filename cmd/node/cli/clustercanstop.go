@@ -7,7 +7,7 @@ import (
 	"os"
 	"time"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/exitcode"
 	nodev1 "writ/proto/writ/node/v1"

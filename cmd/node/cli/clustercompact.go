@@ -9,12 +9,12 @@ import (
 	"slices"
 	"time"
 
-	"writ/internal/base/shardmap"
-	"writ/internal/base/shardwalk"
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
+	"writ/internal/api/shardwalk"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
+	"writ/sharding/shardmap"
 )
 
 // clusterCompactCommand rewrites shard files, one replica after the other.

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )

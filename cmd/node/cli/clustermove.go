@@ -7,10 +7,10 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/base/shardmap"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/cluster"
+	"writ/sharding/shardmap"
 )
 
 // waitFlags set how long a subcommand waits for its operation, and how it prints the result.

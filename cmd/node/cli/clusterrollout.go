@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/base/util/configfile"
+	"writ/base/configfile"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/rollout"
 )

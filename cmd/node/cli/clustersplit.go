@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/base/shardmap"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/cluster"
+	"writ/sharding/shardmap"
 )
 
 // clusterSplitCommand starts and cancels splits, and configures automatic ones.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"writ/internal/base/format"
+	"writ/base/format"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/cluster"

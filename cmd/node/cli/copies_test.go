@@ -15,10 +15,10 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"writ/actors/account"
+	"writ/base/problem"
+	"writ/base/wait"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
-	"writ/internal/base/problem"
-	"writ/internal/base/util/wait"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/virtual"

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"os"
 
-	"writ/internal/kinds/definitions"
+	"writ/actors/apps/definitions"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )

@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"time"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 )
 
 // hangUpWithin is the longest time between the loss of a terminal and the SIGHUP that belongs to it. Either can

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"writ/internal/base/catalogjson"
+	"writ/base/catalogjson"
 	"writ/internal/tools/exitcode"
 	"writ/test/helpers/virtual"
 )

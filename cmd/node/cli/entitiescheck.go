@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"strconv"
 
+	"writ/actors/apps"
+	"writ/actors/apps/manifest"
+	"writ/actors/apps/schema"
 	"writ/actors/entity"
-	"writ/internal/kinds/apps"
-	"writ/internal/kinds/apps/manifest"
-	"writ/internal/kinds/schema"
 	"writ/internal/services/readers"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/deploycheck"

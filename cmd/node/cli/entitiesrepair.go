@@ -9,10 +9,10 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"writ/base/commandjson"
+	"writ/base/protoref"
+	"writ/base/userjson"
 	"writ/internal/api/auth"
-	"writ/internal/base/commandjson"
-	"writ/internal/base/util/protoref"
-	"writ/internal/base/util/userjson"
 	"writ/internal/services/backup"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/export"

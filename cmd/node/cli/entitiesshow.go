@@ -14,7 +14,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/internal/base/catalogjson"
+	"writ/base/catalogjson"
 	"writ/internal/tools/adminclient"
 )
 

@@ -3,9 +3,9 @@ package cli
 import (
 	"slices"
 
+	"writ/actors/apps/manifest"
+	"writ/actors/apps/schema"
 	"writ/actors/entity"
-	"writ/internal/kinds/apps/manifest"
-	"writ/internal/kinds/schema"
 	appv1 "writ/proto/writ/app/v1"
 )
 

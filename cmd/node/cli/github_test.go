@@ -15,9 +15,9 @@ import (
 	"writ/actors/account"
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/actors/source"
 	"writ/actors/worker"
 	"writ/cmd/node/nodetest"
+	"writ/internal/services/source"
 	accountv1 "writ/proto/writ/account/v1"
 	"writ/test/helpers/virtual"
 )

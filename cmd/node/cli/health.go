@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"writ/actors/client"
-	"writ/internal/base/dial"
-	"writ/internal/base/platform/socket"
-	"writ/internal/base/util/configfile"
+	"writ/base/configfile"
+	"writ/base/dial"
+	"writ/base/socket"
 	"writ/internal/tools/exitcode"
 )
 

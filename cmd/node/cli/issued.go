@@ -3,7 +3,7 @@ package cli
 import (
 	"time"
 
-	"writ/internal/base/commandjson"
+	"writ/base/commandjson"
 )
 
 // issuedAt is the value of --issued-at: the time at which a command was first sent. It is zero if the flag is

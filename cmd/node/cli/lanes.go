@@ -8,7 +8,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"writ/internal/kinds/stored"
+	"writ/actors/apps/stored"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"

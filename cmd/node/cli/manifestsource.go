@@ -13,10 +13,10 @@ import (
 	"slices"
 	"time"
 
-	"writ/internal/base/platform/processgroup"
-	"writ/internal/base/util/configfile"
-	"writ/internal/base/util/pause"
-	"writ/internal/kinds/apps/manifest"
+	"writ/actors/apps/manifest"
+	"writ/base/configfile"
+	"writ/base/pause"
+	"writ/base/processgroup"
 )
 
 // manifestOf runs the app's program, given by argv, with environment variables that make it write its

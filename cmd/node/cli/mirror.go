@@ -12,9 +12,9 @@ import (
 
 	"github.com/schollz/progressbar/v3"
 
-	"writ/internal/base/platform/socket"
-	"writ/internal/base/util/pause"
-	"writ/internal/base/util/plural"
+	"writ/base/pause"
+	"writ/base/plural"
+	"writ/base/socket"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/mirror"
 )

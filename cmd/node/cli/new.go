@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"writ/internal/base/platform/shell"
+	"writ/base/shell"
 	"writ/internal/tools/exitcode"
 	"writ/internal/tools/scaffold"
 )

@@ -12,8 +12,8 @@ import (
 	"writ/actors/account"
 	"writ/actors/client"
 	"writ/actors/worker"
+	"writ/base/pause"
 	"writ/cmd/node/node"
-	"writ/internal/base/util/pause"
 	"writ/internal/tools/exitcode"
 	"writ/test/helpers/virtual"
 )

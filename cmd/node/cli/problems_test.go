@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"writ/base/problem"
 	"writ/cmd/node/node"
-	"writ/internal/base/problem"
 	"writ/test/helpers/virtual"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"writ/actors/client"
-	"writ/internal/base/catalogjson"
+	"writ/base/catalogjson"
 	writv1 "writ/proto/writ/v1"
 )
 

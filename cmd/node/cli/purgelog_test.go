@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/virtual"

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/client"
-	"writ/internal/base/commandjson"
+	"writ/base/commandjson"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/exitcode"
 )

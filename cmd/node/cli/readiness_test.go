@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"writ/actors/account"
+	"writ/base/problem"
+	"writ/base/wait"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
-	"writ/internal/base/problem"
-	"writ/internal/base/util/wait"
 	"writ/test/helpers/virtual"
 )
 

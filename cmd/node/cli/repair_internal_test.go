@@ -17,10 +17,10 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
+	"writ/base/socket"
+	"writ/base/wait"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
-	"writ/internal/base/platform/socket"
-	"writ/internal/base/util/wait"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"

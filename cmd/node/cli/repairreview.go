@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/catalogjson"
+	"writ/base/catalogjson"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"

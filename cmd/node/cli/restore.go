@@ -10,11 +10,11 @@ import (
 
 	"google.golang.org/grpc/status"
 
+	"writ/actors/apps/saga"
 	"writ/actors/client"
+	"writ/base/lineage"
+	"writ/base/problem"
 	"writ/cmd/node/node"
-	"writ/internal/base/lineage"
-	"writ/internal/base/problem"
-	"writ/internal/kinds/saga"
 	"writ/internal/services/backup"
 	"writ/internal/services/backup/restore"
 	"writ/internal/tools/adminclient"

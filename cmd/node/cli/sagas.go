@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/kinds/saga"
+	"writ/actors/apps/saga"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/explain"
 	nodev1 "writ/proto/writ/node/v1"

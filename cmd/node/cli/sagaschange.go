@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/kinds/saga"
+	"writ/actors/apps/saga"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/bulk"
 	"writ/internal/tools/explain"

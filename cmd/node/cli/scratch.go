@@ -8,7 +8,7 @@ import (
 	"os/signal"
 	"syscall"
 
-	"writ/internal/base/platform/system"
+	"writ/base/system"
 )
 
 // ownsProcess is a context key. It is set if the subcommand is all that the process runs, and so may handle signals.

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"writ/actors/account"
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 )
 
 func TestInterruptedExportLeavesNoFiles(t *testing.T) {

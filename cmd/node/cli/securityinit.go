@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/base/platform/shell"
+	"writ/base/shell"
 	"writ/internal/tools/credentials"
 	"writ/internal/tools/exitcode"
 )

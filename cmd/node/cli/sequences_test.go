@@ -20,14 +20,14 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/account"
+	"writ/actors/apps/manifest"
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/worker"
+	"writ/base/entityext"
+	"writ/base/wait"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
-	"writ/internal/base/entityext"
-	"writ/internal/base/util/wait"
-	"writ/internal/kinds/apps/manifest"
 	"writ/test/helpers/virtual"
 )
 

@@ -14,10 +14,10 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"writ/base/configfile"
+	"writ/base/heap"
+	"writ/base/system"
 	"writ/cmd/node/node"
-	"writ/internal/base/platform/heap"
-	"writ/internal/base/platform/system"
-	"writ/internal/base/util/configfile"
 )
 
 // serveCommand runs one node until it is told to stop.

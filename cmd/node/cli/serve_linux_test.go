@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"writ/actors/account"
-	"writ/internal/base/platform/system"
+	"writ/base/system"
 )
 
 func TestServeTunesItsProcess(t *testing.T) {

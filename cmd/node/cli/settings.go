@@ -14,9 +14,9 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"writ/base/bearer"
+	"writ/base/configfile"
 	"writ/cmd/node/node"
-	"writ/internal/base/util/bearer"
-	"writ/internal/base/util/configfile"
 )
 
 // This file makes settings tolerant of how people write them in shells, env files and Compose files. An empty

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"writ/actors/client"
-	"writ/internal/base/grpcerr"
+	"writ/base/grpcerr"
 )
 
 // fullName finds the full name of a command or query from its short name, even if this binary does not know

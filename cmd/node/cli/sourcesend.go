@@ -11,10 +11,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/actors/source"
-	"writ/internal/base/platform/socket"
-	"writ/internal/base/util/configfile"
-	"writ/internal/kinds/definitions"
+	"writ/actors/apps/definitions"
+	"writ/base/configfile"
+	"writ/base/socket"
+	"writ/internal/services/source"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )

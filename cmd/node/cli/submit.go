@@ -12,9 +12,9 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/client"
+	"writ/base/commandjson"
+	"writ/base/preview"
 	"writ/internal/api/auth"
-	"writ/internal/base/commandjson"
-	"writ/internal/base/util/preview"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/bulk"
 	"writ/internal/tools/exitcode"

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"writ/actors/client"
-	"writ/internal/base/commandjson"
-	"writ/internal/base/util/zones"
+	"writ/base/commandjson"
+	"writ/base/zones"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/bulk"
 )

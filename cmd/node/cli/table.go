@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/util/plural"
-	"writ/internal/base/util/userjson"
+	"writ/base/plural"
+	"writ/base/userjson"
 	"writ/internal/tools/adminclient"
 	recordv1 "writ/proto/writ/record/v1"
 )

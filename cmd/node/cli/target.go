@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"writ/actors/client"
+	"writ/base/bearer"
 	"writ/internal/api/auth"
-	"writ/internal/base/util/bearer"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/export"
 	_ "writ/proto/writ/account/v1" // link in the example's types, so the CLI need not ask a node for them

@@ -6,7 +6,7 @@ import (
 	"io"
 	"log/slog"
 
-	"writ/internal/base/util/tlsfiles"
+	"writ/base/tlsfiles"
 )
 
 // certFlags configure a node's TLS.

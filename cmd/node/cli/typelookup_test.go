@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/reflection"
 
 	"writ/actors/entity"
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/header"
+	"writ/base/grpcerr"
+	"writ/base/header"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/exitcode"
 )

@@ -6,8 +6,8 @@ import (
 	"runtime"
 	"runtime/debug"
 
+	"writ/base/format"
 	"writ/cmd/node/node"
-	"writ/internal/base/format"
 )
 
 // versionCommand prints the binary's version.

@@ -3,10 +3,10 @@ package node
 import (
 	"slices"
 
+	"writ/actors/apps"
 	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/internal/base/entityext"
-	"writ/internal/kinds/apps"
+	"writ/base/entityext"
 	"writ/internal/node/workersink"
 	"writ/internal/services/readers"
 )

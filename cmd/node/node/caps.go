@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 
-	"writ/internal/base/platform/heap"
+	"writ/base/heap"
 )
 
 // Caps limits the resources that a node uses, in bytes. Zero means no cap. At a cap, the shards that the node

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	goheap "writ/base/heap"
 	"writ/cmd/node/node"
-	goheap "writ/internal/base/platform/heap"
 	accountv1 "writ/proto/writ/account/v1"
 	"writ/test/helpers/virtual"
 )

@@ -15,14 +15,14 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
+	"writ/base/wait"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
-	"writ/internal/base/shardmap"
-	"writ/internal/base/util/wait"
 	"writ/internal/tools/adminclient"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
+	"writ/sharding/shardmap"
 	"writ/test/helpers/secured"
 )
 

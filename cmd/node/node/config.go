@@ -12,9 +12,9 @@ import (
 
 	"writ/actors/account"
 	"writ/actors/entity"
+	"writ/base/fault"
 	"writ/connectors"
 	"writ/internal/api/keys"
-	"writ/internal/base/fault"
 	"writ/internal/services/clockwatch"
 	"writ/internal/services/guarantee"
 )

@@ -5,9 +5,9 @@ import (
 	"log/slog"
 
 	"writ/actors/client"
-	"writ/internal/base/shardmap"
 	"writ/internal/services/guarantee"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding/shardmap"
 )
 
 // The contract holds the cluster's idempotency windows and retry horizon, and is stored in the meta group. A

@@ -5,7 +5,7 @@ import (
 	"context"
 	"time"
 
-	"writ/internal/base/platform/disk"
+	"writ/base/disk"
 )
 
 // watchDir returns an error, which stops the node, if the data directory was moved, deleted or replaced. The

@@ -6,7 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"writ/internal/base/task"
+	"writ/base/task"
 	"writ/internal/node/telemetry"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"writ/actors/client"
+	"writ/base/fault"
 	"writ/cmd/node/node"
-	"writ/internal/base/fault"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"

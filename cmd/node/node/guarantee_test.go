@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
+	"writ/base/wait"
 	"writ/cmd/node/node"
-	"writ/internal/base/util/wait"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"

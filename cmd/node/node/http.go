@@ -9,8 +9,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"writ/base/fault"
 	"writ/internal/api/httpapi"
-	"writ/internal/base/fault"
 	"writ/internal/node/telemetry"
 )
 

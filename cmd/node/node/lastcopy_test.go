@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"writ/base/wait"
 	"writ/cmd/node/internal/testnode"
-	"writ/internal/base/util/wait"
 	"writ/test/helpers/virtual"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/internal/base/apilimits"
-	"writ/internal/base/util/userjson"
+	"writ/base/apilimits"
+	"writ/base/userjson"
 )
 
 // Limits holds all configurable limits of a node, which docs/reference/limits.md lists. All nodes of a

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"writ/actors/client"
+	"writ/base/wait"
 	"writ/cmd/node/node"
-	"writ/internal/base/util/wait"
 	"writ/test/helpers/virtual"
 )
 

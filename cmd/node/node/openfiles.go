@@ -3,7 +3,7 @@ package node
 import (
 	"log/slog"
 
-	"writ/internal/base/platform/system"
+	"writ/base/system"
 )
 
 // openFilesShare returns how many file descriptors the gRPC server and the HTTP server may each use: a

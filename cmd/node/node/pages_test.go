@@ -13,7 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"writ/internal/base/appmetrics"
+	"writ/base/appmetrics"
 	"writ/internal/node/telemetry"
 	"writ/internal/tools/mirror"
 	nodev1 "writ/proto/writ/node/v1"

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/base/problem"
-	"writ/internal/base/task"
+	"writ/base/problem"
+	"writ/base/task"
 	writv1 "writ/proto/writ/v1"
 )
 

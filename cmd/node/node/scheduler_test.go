@@ -6,11 +6,11 @@ import (
 	"testing"
 	"time"
 
+	"writ/actors/apps/journal"
 	"writ/actors/entity"
+	"writ/base/problem"
+	"writ/base/task"
 	"writ/cmd/node/node"
-	"writ/internal/base/problem"
-	"writ/internal/base/task"
-	"writ/internal/kinds/journal"
 	"writ/test/helpers/virtual"
 	testingv1 "writ/test/proto/writ/testing/v1"
 )

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"writ/internal/base/entityext"
+	"writ/base/entityext"
 	"writ/internal/services/schemaguard"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"

@@ -23,9 +23,9 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/client"
+	"writ/base/header"
 	"writ/cmd/node/node"
 	"writ/internal/api/auth"
-	"writ/internal/base/header"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"

@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"writ/actors/client"
+	"writ/base/pause"
+	"writ/base/problem"
+	"writ/base/socket"
 	"writ/cmd/node/node"
-	"writ/internal/base/platform/socket"
-	"writ/internal/base/problem"
-	"writ/internal/base/util/pause"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/test/helpers/virtual"

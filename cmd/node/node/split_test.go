@@ -17,12 +17,12 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
+	"writ/base/wait"
 	"writ/cmd/node/node"
-	"writ/internal/base/shardmap"
-	"writ/internal/base/util/wait"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding"
+	"writ/sharding/shardmap"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )

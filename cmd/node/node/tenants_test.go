@@ -17,8 +17,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/account"
+	"writ/base/socket"
 	"writ/cmd/node/node"
-	"writ/internal/base/platform/socket"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"

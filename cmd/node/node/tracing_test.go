@@ -17,9 +17,9 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"writ/base/socket"
+	"writ/base/wait"
 	"writ/cmd/node/node"
-	"writ/internal/base/platform/socket"
-	"writ/internal/base/util/wait"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"writ/internal/base/format"
-	"writ/internal/base/shardmap"
+	"writ/base/format"
 	writv1 "writ/proto/writ/v1"
+	"writ/sharding/shardmap"
 )
 
 // watchGossip notifies the node's components of changes to members and leaders, and stops the node if gossip

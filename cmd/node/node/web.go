@@ -13,8 +13,8 @@ import (
 
 	"google.golang.org/grpc"
 
+	"writ/base/socket"
 	"writ/internal/api/httpapi"
-	"writ/internal/base/platform/socket"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/console"
 )

@@ -5,9 +5,9 @@ import (
 	"net"
 	"strconv"
 
+	"writ/actors/apps/remote"
 	"writ/actors/entity"
-	"writ/internal/base/workerproto"
-	"writ/internal/kinds/remote"
+	"writ/base/workerproto"
 )
 
 // newWorkers returns the pool of the worker processes that connect to this node. The handler calls that wait

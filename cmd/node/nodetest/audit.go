@@ -8,12 +8,12 @@ import (
 	"slices"
 
 	"writ/actors/entity"
-	"writ/internal/base/shardmap"
-	"writ/internal/base/util/protoref"
-	"writ/internal/base/util/wait"
+	"writ/base/protoref"
+	"writ/base/wait"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding/shardmap"
 )
 
 // Counts holds the totals of an audit over all shards.

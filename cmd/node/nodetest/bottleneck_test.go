@@ -15,7 +15,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/worker"
-	"writ/internal/base/problem"
+	"writ/base/problem"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 	v1 "writ/test/proto/writ/testing/v1"

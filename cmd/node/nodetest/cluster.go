@@ -14,9 +14,9 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
+	"writ/base/socket"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
-	"writ/internal/base/platform/socket"
 )
 
 // Cluster is a cluster with the nodes n1, n2, … that stops when its test ends. Call its methods from the

@@ -12,11 +12,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"writ/actors/apps/definitions"
 	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/actors/source"
-	"writ/internal/base/platform/socket"
-	"writ/internal/kinds/definitions"
+	"writ/base/socket"
+	"writ/internal/services/source"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )

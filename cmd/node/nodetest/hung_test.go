@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"writ/actors/worker"
-	"writ/internal/base/problem"
+	"writ/base/problem"
 	"writ/test/helpers/virtual"
 )
 

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"writ/actors/worker"
-	"writ/internal/base/platform/socket"
-	"writ/internal/base/problem"
+	"writ/base/problem"
+	"writ/base/socket"
 	"writ/test/helpers/virtual"
 )
 

@@ -14,9 +14,9 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
+	"writ/base/problem"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
-	"writ/internal/base/problem"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/test/helpers/virtual"

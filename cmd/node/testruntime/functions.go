@@ -5,10 +5,10 @@ import (
 	"errors"
 	"testing"
 
+	"writ/actors/apps/manifest"
+	"writ/actors/apps/sinkfunc"
 	"writ/actors/worker"
-	"writ/internal/base/workerproto"
-	"writ/internal/kinds/apps/manifest"
-	"writ/internal/kinds/sinkfunc"
+	"writ/base/workerproto"
 )
 
 // functions returns the app's sink functions, or those with which the test plays receivers, for the matching requests.

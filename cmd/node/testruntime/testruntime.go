@@ -30,15 +30,15 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
+	"writ/actors/apps"
+	"writ/actors/apps/manifest"
+	"writ/actors/apps/remote"
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/entitytest"
+	"writ/base/commandjson"
+	"writ/base/workerproto"
 	"writ/connectors"
-	"writ/internal/base/commandjson"
-	"writ/internal/base/workerproto"
-	"writ/internal/kinds/apps"
-	"writ/internal/kinds/apps/manifest"
-	"writ/internal/kinds/remote"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 

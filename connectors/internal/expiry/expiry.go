@@ -8,8 +8,8 @@ import (
 	"fmt"
 	"time"
 
+	"writ/base/advice"
 	"writ/connectors"
-	"writ/internal/base/util/advice"
 )
 
 const notice = 14 * 24 * time.Hour

@@ -16,10 +16,10 @@ import (
 	"golang.org/x/oauth2"
 	"golang.org/x/oauth2/clientcredentials"
 
+	"writ/base/pause"
+	"writ/base/plaintext"
+	"writ/base/socket"
 	"writ/connectors"
-	"writ/internal/base/platform/socket"
-	"writ/internal/base/util/pause"
-	"writ/internal/base/util/plaintext"
 )
 
 // Client obtains and caches OAuth access tokens. Its exported fields are decoded from a connector's "oauth"

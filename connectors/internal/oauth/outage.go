@@ -7,8 +7,8 @@ import (
 
 	"golang.org/x/oauth2"
 
+	"writ/base/pause"
 	"writ/connectors/internal/retryafter"
-	"writ/internal/base/util/pause"
 )
 
 // These constants set the pause after a failed token request. It doubles from firstPause to shortPause, so that calls

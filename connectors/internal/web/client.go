@@ -16,12 +16,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"writ/base/entityext"
+	"writ/base/plaintext"
+	"writ/base/socket"
 	"writ/connectors"
 	"writ/connectors/internal/oauth"
 	"writ/connectors/internal/retryafter"
-	"writ/internal/base/entityext"
-	"writ/internal/base/platform/socket"
-	"writ/internal/base/util/plaintext"
 )
 
 // A request that crosses the server's close is in doubt, so these times are shorter than those of any usual server. A TLS

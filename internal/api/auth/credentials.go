@@ -20,10 +20,10 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"writ/actors/entity"
+	"writ/base/grpcerr"
+	"writ/base/header"
+	"writ/base/userjson"
 	"writ/internal/api/oidc"
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/header"
-	"writ/internal/base/util/userjson"
 )
 
 // Credentials turn a bearer token into an identity. They are safe for concurrent use.

@@ -6,8 +6,8 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
+	"writ/base/header"
 	"writ/internal/api/auth"
-	"writ/internal/base/header"
 )
 
 func TestParseCredentials(t *testing.T) {

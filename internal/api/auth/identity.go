@@ -13,8 +13,8 @@ import (
 	"unicode/utf8"
 
 	"writ/actors/entity"
+	"writ/base/grpcerr"
 	"writ/internal/api/oidc"
-	"writ/internal/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -14,8 +14,8 @@ import (
 	"strconv"
 	"strings"
 
+	"writ/base/userjson"
 	"writ/internal/api/oidc"
-	"writ/internal/base/util/userjson"
 )
 
 // issuerTable is the content of the issuers file. Its zero value has no issuers.

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/base/pause"
 	"writ/internal/api/oidc"
-	"writ/internal/base/util/pause"
 )
 
 // identify returns the identity of a JSON Web Token whose verdict is missing or outdated. It waits only for a token that

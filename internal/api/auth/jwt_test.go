@@ -21,8 +21,8 @@ import (
 	"github.com/go-jose/go-jose/v4"
 
 	"writ/actors/entity"
+	"writ/base/pause"
 	"writ/internal/api/oidc"
-	"writ/internal/base/util/pause"
 	idp "writ/test/helpers/issuer"
 	"writ/test/helpers/virtual"
 )

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/grpcerr"
+	"writ/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 	writv1 "writ/proto/writ/v1"

@@ -12,10 +12,10 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"writ/actors/entity"
+	"writ/base/apilimits"
+	"writ/base/fair"
+	"writ/base/system"
 	"writ/internal/api/auth"
-	"writ/internal/base/apilimits"
-	"writ/internal/base/platform/system"
-	"writ/internal/base/util/fair"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

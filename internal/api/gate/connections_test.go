@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/apilimits"
+	"writ/base/apilimits"
 )
 
 // wire notes that it was closed.

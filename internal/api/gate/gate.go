@@ -11,10 +11,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/base/apilimits"
+	"writ/base/delay"
+	"writ/base/fair"
 	"writ/internal/api/auth"
-	"writ/internal/base/apilimits"
-	"writ/internal/base/delay"
-	"writ/internal/base/util/fair"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )

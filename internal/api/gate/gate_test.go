@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/base/apilimits"
 	"writ/internal/api/auth"
-	"writ/internal/base/apilimits"
 )
 
 // fill admits calls until one is refused, and gives their number and the limit that was hit.

@@ -11,9 +11,9 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"writ/actors/entity"
-	"writ/internal/base/delay"
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/util/fair"
+	"writ/base/delay"
+	"writ/base/fair"
+	"writ/base/grpcerr"
 )
 
 const (

@@ -13,9 +13,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/base/apilimits"
+	"writ/base/grpcerr"
 	"writ/internal/api/auth"
-	"writ/internal/base/apilimits"
-	"writ/internal/base/grpcerr"
 	writv1 "writ/proto/writ/v1"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/delay"
+	"writ/base/delay"
 )
 
 // maxRetries is the number of calls in each of the two generations of a [retries].

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/util/fair"
+	"writ/base/fair"
 )
 
 func errShare(limit string, maximum int64, tenant, what string) error {

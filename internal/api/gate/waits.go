@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/util/fair"
+	"writ/base/fair"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -7,9 +7,9 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"writ/actors/entity"
+	"writ/base/grpcerr"
+	"writ/base/header"
 	"writ/internal/api/auth"
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/header"
 	writv1 "writ/proto/writ/v1"
 )
 

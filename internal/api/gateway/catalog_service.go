@@ -9,9 +9,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/base/grpcerr"
 	"writ/internal/api/auth"
 	"writ/internal/api/gate"
-	"writ/internal/base/grpcerr"
 	writv1 "writ/proto/writ/v1"
 )
 

@@ -10,12 +10,12 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"writ/actors/entity"
+	"writ/base/apilimits"
+	"writ/base/grpcerr"
+	"writ/base/header"
+	"writ/base/trace"
 	"writ/internal/api/auth"
 	"writ/internal/api/gate"
-	"writ/internal/base/apilimits"
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/header"
-	"writ/internal/base/util/trace"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )

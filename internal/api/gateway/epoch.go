@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/lineage"
+	"writ/base/grpcerr"
+	"writ/base/lineage"
 )
 
 // clientMethods is the prefix of the methods that clients call.

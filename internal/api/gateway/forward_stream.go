@@ -8,10 +8,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/base/grpcerr"
 	"writ/internal/api/auth"
 	"writ/internal/api/gate"
 	"writ/internal/api/route"
-	"writ/internal/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )

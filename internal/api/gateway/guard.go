@@ -18,11 +18,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/base/grpcerr"
+	"writ/base/header"
 	"writ/internal/api/auth"
 	"writ/internal/api/gate"
 	"writ/internal/api/tlsnet"
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/header"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"

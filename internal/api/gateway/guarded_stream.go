@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"writ/base/grpcerr"
 	"writ/internal/api/auth"
-	"writ/internal/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

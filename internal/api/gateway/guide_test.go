@@ -17,10 +17,10 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
+	"writ/base/apilimits"
+	"writ/base/lineage"
 	"writ/internal/api/auth"
 	"writ/internal/api/route"
-	"writ/internal/base/apilimits"
-	"writ/internal/base/lineage"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"

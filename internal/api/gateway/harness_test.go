@@ -16,11 +16,11 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
+	"writ/base/apilimits"
+	"writ/base/lineage"
 	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
 	"writ/internal/api/route"
-	"writ/internal/base/apilimits"
-	"writ/internal/base/lineage"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"

@@ -7,14 +7,14 @@ import (
 	"log/slog"
 
 	"writ/actors/entity"
+	"writ/base/apilimits"
+	"writ/base/grpcerr"
 	"writ/internal/api/auth"
 	"writ/internal/api/gate"
 	"writ/internal/api/route"
-	"writ/internal/base/apilimits"
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/shardmap"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
+	"writ/sharding/shardmap"
 )
 
 // Control answers the calls by which nodes form and manage a cluster. [NodeService] checks the cluster id of

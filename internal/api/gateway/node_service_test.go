@@ -9,9 +9,9 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"writ/actors/entity"
+	"writ/base/apilimits"
+	"writ/base/grpcerr"
 	"writ/internal/api/route"
-	"writ/internal/base/apilimits"
-	"writ/internal/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
-	"writ/internal/base/grpcerr"
+	"writ/base/grpcerr"
 	writv1 "writ/proto/writ/v1"
 )
 

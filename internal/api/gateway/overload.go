@@ -12,11 +12,11 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"writ/actors/apps/remote"
 	"writ/actors/entity"
+	"writ/base/grpcerr"
+	"writ/base/problem"
 	"writ/internal/api/gate"
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/problem"
-	"writ/internal/kinds/remote"
 	writv1 "writ/proto/writ/v1"
 )
 

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"writ/actors/entity"
+	"writ/base/lineage"
 	"writ/internal/api/route"
-	"writ/internal/base/lineage"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )

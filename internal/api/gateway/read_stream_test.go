@@ -11,8 +11,8 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
+	"writ/base/apilimits"
 	"writ/internal/api/auth"
-	"writ/internal/base/apilimits"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"

@@ -12,9 +12,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"writ/actors/entity"
-	"writ/internal/base/entityext"
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/header"
+	"writ/base/entityext"
+	"writ/base/grpcerr"
+	"writ/base/header"
 )
 
 // registerReflection registers both versions of gRPC server reflection. Tools use it to find the message types

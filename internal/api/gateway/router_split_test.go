@@ -7,8 +7,8 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/api/route"
-	"writ/internal/base/shardmap"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding/shardmap"
 )
 
 // TestCallFollowsASplit: the router asks a sealed shard once, and then asks the child until it has a leader.

@@ -14,10 +14,10 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"writ/actors/entity"
+	"writ/base/apilimits"
+	"writ/base/grpcerr"
 	"writ/internal/api/auth"
 	"writ/internal/api/route"
-	"writ/internal/base/apilimits"
-	"writ/internal/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"

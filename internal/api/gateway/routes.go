@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	writv1 "writ/proto/writ/v1"
 )
 

@@ -16,13 +16,13 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 
+	"writ/base/apilimits"
+	"writ/base/lineage"
 	"writ/internal/api/auth"
 	"writ/internal/api/gate"
 	"writ/internal/api/mesh"
 	"writ/internal/api/route"
 	"writ/internal/api/wrongport"
-	"writ/internal/base/apilimits"
-	"writ/internal/base/lineage"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )

@@ -16,9 +16,9 @@ import (
 	reflectionv1alpha "google.golang.org/grpc/reflection/grpc_reflection_v1alpha"
 	"google.golang.org/grpc/status"
 
+	"writ/base/apilimits"
 	"writ/internal/api/gateway"
 	"writ/internal/api/route"
-	"writ/internal/base/apilimits"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/base/apilimits"
 	"writ/internal/api/gate"
-	"writ/internal/base/apilimits"
 	writv1 "writ/proto/writ/v1"
 )
 

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/header"
+	"writ/base/header"
 	writv1 "writ/proto/writ/v1"
 )
 

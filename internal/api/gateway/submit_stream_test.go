@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
+	"writ/base/apilimits"
 	"writ/internal/api/route"
-	"writ/internal/base/apilimits"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )

@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
-	"writ/internal/base/header"
+	"writ/base/header"
 )
 
 func TestLastTraceparentCounts(t *testing.T) {

@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"writ/actors/apps/remote"
 	"writ/actors/entity"
-	"writ/internal/base/entityext"
-	"writ/internal/base/problem"
-	"writ/internal/kinds/remote"
+	"writ/base/entityext"
+	"writ/base/problem"
 	writv1 "writ/proto/writ/v1"
 )
 

@@ -17,11 +17,11 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
-	"writ/internal/base/apilimits"
-	"writ/internal/base/commandjson"
-	"writ/internal/base/entityext"
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/header"
+	"writ/base/apilimits"
+	"writ/base/commandjson"
+	"writ/base/entityext"
+	"writ/base/grpcerr"
+	"writ/base/header"
 	writv1 "writ/proto/writ/v1"
 )
 

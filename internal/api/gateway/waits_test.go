@@ -9,10 +9,10 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"writ/actors/entity"
+	"writ/base/apilimits"
+	"writ/base/wait"
 	"writ/internal/api/auth"
 	"writ/internal/api/route"
-	"writ/internal/base/apilimits"
-	"writ/internal/base/util/wait"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"

@@ -12,10 +12,10 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"writ/actors/apps/stored"
 	"writ/actors/entity"
-	"writ/internal/base/entityext"
-	"writ/internal/base/grpcerr"
-	"writ/internal/kinds/stored"
+	"writ/base/entityext"
+	"writ/base/grpcerr"
 	writv1 "writ/proto/writ/v1"
 )
 

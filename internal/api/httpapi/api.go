@@ -10,14 +10,14 @@ import (
 	"sync"
 	"time"
 
+	"writ/actors/apps/remote"
 	"writ/actors/entity"
+	"writ/base/apilimits"
+	"writ/base/pause"
+	"writ/base/workerproto"
 	"writ/internal/api/auth"
 	"writ/internal/api/gate"
 	"writ/internal/api/gateway"
-	"writ/internal/base/apilimits"
-	"writ/internal/base/util/pause"
-	"writ/internal/base/workerproto"
-	"writ/internal/kinds/remote"
 )
 
 const (

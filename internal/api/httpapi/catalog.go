@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
-	"writ/internal/base/catalogjson"
-	"writ/internal/base/grpcerr"
+	"writ/base/catalogjson"
+	"writ/base/grpcerr"
 	writv1 "writ/proto/writ/v1"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strconv"
 
 	"writ/actors/entity"
-	"writ/internal/base/catalogjson"
+	"writ/base/catalogjson"
 	writv1 "writ/proto/writ/v1"
 )
 

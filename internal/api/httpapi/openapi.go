@@ -7,11 +7,11 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"writ/actors/apps/schema"
 	"writ/actors/entity"
-	"writ/internal/base/commandjson"
-	"writ/internal/base/entityext"
-	"writ/internal/base/fieldtype"
-	"writ/internal/kinds/schema"
+	"writ/base/commandjson"
+	"writ/base/entityext"
+	"writ/base/fieldtype"
 )
 
 // describe builds the OpenAPI description of the node's kinds.

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"writ/actors/entity"
-	"writ/internal/base/catalogjson"
+	"writ/base/catalogjson"
 )
 
 // kindOperation describes a route of a whole kind.

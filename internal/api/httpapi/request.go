@@ -16,11 +16,11 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"writ/actors/apps/stored"
 	"writ/actors/entity"
-	"writ/internal/base/commandjson"
-	"writ/internal/base/entityext"
-	"writ/internal/base/header"
-	"writ/internal/kinds/stored"
+	"writ/base/commandjson"
+	"writ/base/entityext"
+	"writ/base/header"
 )
 
 const keyHeader = "Idempotency-Key"

@@ -11,11 +11,11 @@ import (
 	"sync"
 
 	"writ/actors/entity"
+	"writ/base/commandjson"
+	"writ/base/entityext"
+	"writ/base/grpcerr"
 	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
-	"writ/internal/base/commandjson"
-	"writ/internal/base/entityext"
-	"writ/internal/base/grpcerr"
 	writv1 "writ/proto/writ/v1"
 )
 

@@ -13,10 +13,10 @@ import (
 
 	"writ/actors/account"
 	"writ/actors/entity"
+	"writ/base/apilimits"
 	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
 	"writ/internal/api/httpapi"
-	"writ/internal/base/apilimits"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

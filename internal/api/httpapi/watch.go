@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/catalogjson"
+	"writ/base/catalogjson"
 	writv1 "writ/proto/writ/v1"
 )
 

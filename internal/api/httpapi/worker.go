@@ -6,11 +6,11 @@ import (
 	"net/http"
 	"strings"
 
+	"writ/actors/apps/remote"
 	"writ/actors/entity"
+	"writ/base/workerproto"
 	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
-	"writ/internal/base/workerproto"
-	"writ/internal/kinds/remote"
 )
 
 // worker authorizes a worker process, and hands its connection to the worker pool. It returns when the

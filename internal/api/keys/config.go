@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/internal/base/util/plaintext"
+	"writ/base/plaintext"
 )
 
 // DefaultNodeName is the DNS name that a certificate must have to identify a node.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/base/util/configfile"
+	"writ/base/configfile"
 )
 
 // settle is how long the content of a modified file must stay the same before it is loaded, so that a

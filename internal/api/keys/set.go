@@ -9,10 +9,10 @@ import (
 	"slices"
 	"time"
 
+	"writ/base/longlock"
+	"writ/base/plural"
 	"writ/internal/api/auth"
 	"writ/internal/api/tlsnet"
-	"writ/internal/base/util/longlock"
-	"writ/internal/base/util/plural"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -20,7 +20,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/internal/base/platform/socket"
+	"writ/base/socket"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -15,9 +15,9 @@ import (
 
 	"github.com/go-jose/go-jose/v4/json"
 
-	"writ/internal/base/platform/socket"
-	"writ/internal/base/util/bearer"
-	"writ/internal/base/util/configfile"
+	"writ/base/bearer"
+	"writ/base/configfile"
+	"writ/base/socket"
 )
 
 const (

@@ -14,8 +14,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/internal/base/platform/durable"
-	"writ/internal/base/util/configfile"
+	"writ/base/configfile"
+	"writ/base/durable"
 )
 
 const (

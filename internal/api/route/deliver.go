@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
-	"writ/internal/base/grpcerr"
+	"writ/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/grpcerr"
+	"writ/base/grpcerr"
 )
 
 // DefaultSupersededGrace is how long to keep waiting for a node's response

@@ -15,13 +15,13 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"writ/actors/entity"
+	"writ/base/apilimits"
+	"writ/base/dial"
+	"writ/base/grpcerr"
+	"writ/base/socket"
 	"writ/internal/api/auth"
 	"writ/internal/api/mesh"
 	"writ/internal/api/tlsnet"
-	"writ/internal/base/apilimits"
-	"writ/internal/base/dial"
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/platform/socket"
 )
 
 // Addresses looks up the current gRPC address of a node.

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
-	"writ/internal/base/apilimits"
-	"writ/internal/base/platform/socket"
+	"writ/base/apilimits"
+	"writ/base/socket"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/virtual"
 )

@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/shardmap"
-	"writ/internal/base/util/retrybudget"
+	"writ/base/grpcerr"
+	"writ/base/retrybudget"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding"
+	"writ/sharding/shardmap"
 )
 
 // Executor runs routed calls on this node. Its errors are either an *[entity.Error] or the context's error.

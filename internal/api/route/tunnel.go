@@ -9,9 +9,9 @@ import (
 	"google.golang.org/grpc"
 
 	"writ/actors/entity"
+	"writ/base/grpcerr"
+	"writ/base/socket"
 	"writ/internal/api/mesh"
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/platform/socket"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -12,9 +12,9 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
+	"writ/base/apilimits"
+	"writ/base/grpcerr"
 	"writ/internal/api/mesh"
-	"writ/internal/base/apilimits"
-	"writ/internal/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )

@@ -12,8 +12,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"writ/internal/base/platform/socket"
-	"writ/internal/base/platform/system"
+	"writ/base/socket"
+	"writ/base/system"
 )
 
 // Network opens and accepts the connections of one node. It is safe for concurrent use. A nil Network listens

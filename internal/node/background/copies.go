@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"writ/internal/base/problem"
+	"writ/base/problem"
 	"writ/persistence/replica"
 	writv1 "writ/proto/writ/v1"
 )

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/task"
+	"writ/base/task"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"writ/internal/base/task"
+	"writ/base/task"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )

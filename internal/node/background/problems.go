@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"writ/actors/sink"
-	"writ/internal/base/lineage"
-	"writ/internal/base/problem"
+	"writ/base/lineage"
+	"writ/base/problem"
 	"writ/internal/services/guarantee"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"writ/internal/base/lineage"
+	"writ/base/lineage"
 	"writ/internal/node/localnode"
 	nodev1 "writ/proto/writ/node/v1"
 )

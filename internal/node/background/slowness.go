@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"writ/internal/base/platform/disk"
-	"writ/internal/base/platform/system"
-	"writ/internal/base/util/pause"
+	"writ/base/disk"
+	"writ/base/pause"
+	"writ/base/system"
 	"writ/internal/node/localnode"
 	"writ/sharding/slowness"
 )

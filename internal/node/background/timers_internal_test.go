@@ -7,9 +7,9 @@ import (
 
 	"writ/actors"
 	"writ/actors/account"
+	"writ/actors/apps/saga"
 	"writ/actors/entity"
-	"writ/internal/base/timerrole"
-	"writ/internal/kinds/saga"
+	"writ/base/timerrole"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

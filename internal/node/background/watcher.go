@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"writ/actors/sink"
-	"writ/internal/base/problem"
+	"writ/base/problem"
 	"writ/internal/node/localnode"
 	"writ/internal/services/guarantee"
 	"writ/internal/services/verify"

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/lineage"
-	"writ/internal/base/platform/caps"
+	"writ/base/caps"
+	"writ/base/lineage"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

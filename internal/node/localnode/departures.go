@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 )

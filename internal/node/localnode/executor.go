@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/shardmap"
 	"writ/internal/services/query"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
+	"writ/sharding/shardmap"
 )
 
 // Searchable returns this node's replica of a shard for queries such as lists and counts. It returns the zero

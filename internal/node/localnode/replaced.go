@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/internal/base/lineage"
+	"writ/base/lineage"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/cluster"
 )

@@ -12,8 +12,8 @@ import (
 	"sync"
 
 	"writ/actors"
-	"writ/internal/base/platform/system"
-	"writ/internal/base/util/longlock"
+	"writ/base/longlock"
+	"writ/base/system"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/cluster"

@@ -7,7 +7,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"

@@ -5,11 +5,11 @@ import (
 	"log/slog"
 	"slices"
 
-	"writ/internal/base/shardmap"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
 	"writ/sharding/cluster"
+	"writ/sharding/shardmap"
 )
 
 // SetSplits implements cluster.LocalSplits.

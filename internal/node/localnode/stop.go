@@ -11,8 +11,8 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/internal/base/util/pause"
-	"writ/internal/base/util/protoref"
+	"writ/base/pause"
+	"writ/base/protoref"
 	"writ/persistence"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"

@@ -4,9 +4,9 @@ import (
 	"log/slog"
 	"maps"
 
-	"writ/internal/base/shardmap"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
+	"writ/sharding/shardmap"
 )
 
 // routes holds the shard map and the placement from one version of the meta state. The map also includes any

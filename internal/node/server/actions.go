@@ -2,7 +2,7 @@ package server
 
 import (
 	"writ/actors/entity"
-	"writ/internal/base/util/truncate"
+	"writ/base/truncate"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

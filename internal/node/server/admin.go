@@ -8,20 +8,20 @@ import (
 	"sync"
 	"time"
 
+	"writ/actors/apps/schema"
 	"writ/actors/entity"
-	"writ/internal/base/format"
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/platform/disk"
-	"writ/internal/base/platform/system"
-	"writ/internal/base/shardmap"
-	"writ/internal/base/util/zones"
-	"writ/internal/kinds/schema"
+	"writ/base/disk"
+	"writ/base/format"
+	"writ/base/grpcerr"
+	"writ/base/system"
+	"writ/base/zones"
 	"writ/internal/node/localnode"
 	"writ/persistence"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/cluster"
 	"writ/sharding/membership"
+	"writ/sharding/shardmap"
 )
 
 // admin implements AdminService. Any node accepts a call, and forwards it to a shard's leader if necessary.

@@ -5,12 +5,12 @@ import (
 	"context"
 	"maps"
 
+	"writ/actors/apps/definitions"
+	"writ/actors/apps/schema"
 	"writ/actors/entity"
+	"writ/base/entityext"
+	"writ/base/grpcerr"
 	"writ/internal/api/auth"
-	"writ/internal/base/entityext"
-	"writ/internal/base/grpcerr"
-	"writ/internal/kinds/definitions"
-	"writ/internal/kinds/schema"
 	"writ/internal/services/impact"
 	nodev1 "writ/proto/writ/node/v1"
 )

@@ -5,12 +5,12 @@ import (
 
 	"google.golang.org/grpc"
 
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/shardmap"
+	"writ/base/grpcerr"
 	"writ/internal/services/verify"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
+	"writ/sharding/shardmap"
 )
 
 // verifyCluster implements verify.Cluster, through which the auditor reaches other shards and replicas.

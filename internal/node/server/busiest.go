@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/util/protoref"
+	"writ/base/grpcerr"
+	"writ/base/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

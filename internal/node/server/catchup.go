@@ -6,11 +6,11 @@ import (
 	"fmt"
 
 	"writ/actors/entity"
-	"writ/internal/base/shardmap"
 	"writ/internal/node/localnode"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding/shardmap"
 )
 
 // ShardBacklog asks the leader of a shard whether the shard has caught up after a restore, and returns "" if

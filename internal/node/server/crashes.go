@@ -3,7 +3,7 @@ package server
 import (
 	"context"
 
-	"writ/internal/base/grpcerr"
+	"writ/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -6,10 +6,10 @@ import (
 	"sync"
 	"time"
 
+	"writ/actors/apps/definitions"
 	"writ/actors/entity"
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/util/pause"
-	"writ/internal/kinds/definitions"
+	"writ/base/grpcerr"
+	"writ/base/pause"
 	"writ/internal/node/localnode"
 	nodev1 "writ/proto/writ/node/v1"
 )

@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"writ/actors/entity"
-	"writ/internal/base/grpcerr"
+	"writ/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

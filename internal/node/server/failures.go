@@ -6,8 +6,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/codefailure"
-	"writ/internal/base/grpcerr"
+	"writ/base/codefailure"
+	"writ/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

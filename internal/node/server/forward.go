@@ -12,11 +12,11 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/header"
-	"writ/internal/base/shardmap"
+	"writ/base/grpcerr"
+	"writ/base/header"
 	"writ/internal/node/localnode"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding/shardmap"
 )
 
 // hopHeader marks an admin call that has already been forwarded. Such a call is not forwarded again, because

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/internal/base/grpcerr"
+	"writ/base/grpcerr"
 	"writ/internal/node/localnode"
 	"writ/internal/services/guarantee"
 	nodev1 "writ/proto/writ/node/v1"

@@ -6,9 +6,9 @@ import (
 	"google.golang.org/grpc"
 
 	"writ/actors/entity"
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/lineage"
-	"writ/internal/base/util/protoref"
+	"writ/base/grpcerr"
+	"writ/base/lineage"
+	"writ/base/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 )

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/util/protoref"
+	"writ/base/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"

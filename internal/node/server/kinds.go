@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/lineage"
+	"writ/base/grpcerr"
+	"writ/base/lineage"
 	"writ/internal/node/localnode"
 	"writ/internal/services/schemaguard"
 	nodev1 "writ/proto/writ/node/v1"

@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"writ/actors/entity"
-	"writ/internal/base/chain"
-	"writ/internal/base/util/protoref"
+	"writ/base/chain"
+	"writ/base/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"

@@ -4,10 +4,10 @@ import (
 	"context"
 
 	"writ/actors/entity"
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/shardmap"
-	"writ/internal/base/shardwalk"
+	"writ/base/grpcerr"
+	"writ/internal/api/shardwalk"
 	"writ/sharding"
+	"writ/sharding/shardmap"
 )
 
 // placedShards returns the shard map according to the meta state. During a split, this map still lists the

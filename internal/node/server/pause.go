@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/util/truncate"
+	"writ/base/truncate"
 	"writ/internal/node/localnode"
 	nodev1 "writ/proto/writ/node/v1"
 )

@@ -5,9 +5,9 @@ import (
 	"context"
 
 	"writ/actors/entity"
-	"writ/internal/base/shardmap"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding/shardmap"
 )
 
 // ask sends req to the named node. It calls "here" if that is the local node, and otherwise "there", which

@@ -3,8 +3,8 @@ package server
 import (
 	"context"
 
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/util/protoref"
+	"writ/base/grpcerr"
+	"writ/base/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/lineage"
-	"writ/internal/base/util/pause"
+	"writ/base/lineage"
+	"writ/base/pause"
 	"writ/internal/node/localnode"
 	"writ/internal/services/backup/restore"
 	nodev1 "writ/proto/writ/node/v1"

@@ -6,8 +6,8 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/util/protoref"
+	"writ/base/grpcerr"
+	"writ/base/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )

@@ -10,9 +10,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"writ/actors/apps/definitions"
 	"writ/actors/entity"
 	"writ/internal/api/auth"
-	"writ/internal/kinds/definitions"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )

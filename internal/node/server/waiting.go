@@ -3,7 +3,7 @@ package server
 import (
 	"context"
 
-	"writ/internal/kinds/schema"
+	"writ/actors/apps/schema"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

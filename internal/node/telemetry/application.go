@@ -3,7 +3,7 @@ package telemetry
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"writ/internal/base/appmetrics"
+	"writ/base/appmetrics"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -3,7 +3,7 @@ package telemetry
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"writ/internal/base/platform/disk"
+	"writ/base/disk"
 )
 
 // diskCollector exports the counters of the block devices that hold a data directory.

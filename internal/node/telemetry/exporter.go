@@ -14,7 +14,7 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"google.golang.org/grpc"
 
-	"writ/internal/base/platform/socket"
+	"writ/base/socket"
 )
 
 // This file follows the standard variables that OpenTelemetry's SDK for Go leaves to the program.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"writ/internal/base/util/trace"
+	"writ/base/trace"
 )
 
 func TestInvalidSettingsWarn(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"writ/internal/base/platform/system"
-	"writ/internal/base/problem"
+	"writ/base/problem"
+	"writ/base/system"
 	"writ/internal/services/guarantee"
 	"writ/internal/services/verify"
 )

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/internal/base/appmetrics"
+	"writ/base/appmetrics"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -9,10 +9,10 @@ import (
 
 	"writ/actors"
 	"writ/actors/sink"
+	"writ/base/appmetrics"
+	"writ/base/caps"
+	"writ/base/lineage"
 	"writ/connectors"
-	"writ/internal/base/appmetrics"
-	"writ/internal/base/lineage"
-	"writ/internal/base/platform/caps"
 	"writ/internal/node/background"
 	"writ/internal/node/localnode"
 	"writ/internal/services/crashloop"

@@ -13,8 +13,8 @@ import (
 	rpccode "google.golang.org/genproto/googleapis/rpc/code"
 	"google.golang.org/grpc/codes"
 
+	"writ/base/disk"
 	"writ/internal/api/httpapi"
-	"writ/internal/base/platform/disk"
 	writv1 "writ/proto/writ/v1"
 )
 

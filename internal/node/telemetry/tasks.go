@@ -3,7 +3,7 @@ package telemetry
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"writ/internal/base/task"
+	"writ/base/task"
 )
 
 // taskMetrics exports the progress of a node's background work.

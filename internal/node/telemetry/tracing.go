@@ -17,7 +17,7 @@ import (
 	oteltrace "go.opentelemetry.io/otel/trace"
 
 	"writ/actors/entity"
-	"writ/internal/base/util/trace"
+	"writ/base/trace"
 )
 
 // Tracing implements trace.Tracer with OpenTelemetry. It sends spans to a collector over OTLP in the

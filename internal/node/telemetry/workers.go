@@ -3,8 +3,8 @@ package telemetry
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"writ/internal/kinds/apps"
-	workers "writ/internal/kinds/remote"
+	"writ/actors/apps"
+	workers "writ/actors/apps/remote"
 )
 
 // workerCollector reports a node's workers.

@@ -21,9 +21,9 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/format"
-	"writ/internal/base/shardwalk"
-	"writ/internal/base/util/pause"
+	"writ/base/format"
+	"writ/base/pause"
+	"writ/internal/api/shardwalk"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -11,11 +11,11 @@ import (
 	"slices"
 	"time"
 
-	"writ/internal/base/shardmap"
-	"writ/internal/base/shardwalk"
-	"writ/internal/base/util/bearer"
-	"writ/internal/base/util/pause"
+	"writ/base/bearer"
+	"writ/base/pause"
+	"writ/internal/api/shardwalk"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding/shardmap"
 )
 
 const (

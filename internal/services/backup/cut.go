@@ -7,10 +7,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/apps/journal"
 	"writ/actors/entity"
-	"writ/internal/base/format"
-	"writ/internal/base/util/protoref"
-	"writ/internal/kinds/journal"
+	"writ/base/format"
+	"writ/base/protoref"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/internal/base/shardwalk"
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
+	"writ/internal/api/shardwalk"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -10,9 +10,9 @@ import (
 
 	"filippo.io/age"
 
-	"writ/internal/base/platform/durable"
-	"writ/internal/base/platform/system"
-	"writ/internal/base/util/configfile"
+	"writ/base/configfile"
+	"writ/base/durable"
+	"writ/base/system"
 )
 
 const encrypted = ".age"

@@ -14,10 +14,10 @@ import (
 	"sync"
 	"time"
 
-	"writ/internal/base/format"
-	"writ/internal/base/shardmap"
+	"writ/base/format"
 	"writ/internal/services/backup/objectstore"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding/shardmap"
 )
 
 // Cut describes a state of a cluster that can be restored. An archive stores it as a JSON file, the manifest,

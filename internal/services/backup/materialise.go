@@ -13,9 +13,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/platform/durable"
-	"writ/internal/base/platform/system"
-	"writ/internal/base/util/protoref"
+	"writ/base/durable"
+	"writ/base/protoref"
+	"writ/base/system"
 	"writ/internal/services/verify"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"writ/internal/base/util/cron"
-	"writ/internal/base/util/pause"
+	"writ/base/cron"
+	"writ/base/pause"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

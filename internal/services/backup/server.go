@@ -12,8 +12,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"google.golang.org/protobuf/encoding/protodelim"
 
-	"writ/internal/base/task"
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
+	"writ/base/task"
 	"writ/persistence/consensus"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"

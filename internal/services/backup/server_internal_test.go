@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"writ/internal/base/task"
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
+	"writ/base/task"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 )

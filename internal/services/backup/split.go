@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"writ/internal/base/shardwalk"
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
+	"writ/internal/api/shardwalk"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
 )

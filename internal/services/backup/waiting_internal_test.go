@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	"writ/internal/services/backup/objectstore"
 )
 

@@ -12,8 +12,8 @@ import (
 	"slices"
 	"time"
 
-	"writ/internal/base/platform/durable"
-	"writ/internal/base/util/pause"
+	"writ/base/durable"
+	"writ/base/pause"
 )
 
 const (

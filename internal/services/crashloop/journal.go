@@ -16,9 +16,9 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"writ/internal/base/platform/durable"
-	"writ/internal/base/platform/system"
-	"writ/internal/base/util/longlock"
+	"writ/base/durable"
+	"writ/base/longlock"
+	"writ/base/system"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

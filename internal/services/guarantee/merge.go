@@ -6,7 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"writ/internal/base/problem"
+	"writ/base/problem"
 	writv1 "writ/proto/writ/v1"
 )
 

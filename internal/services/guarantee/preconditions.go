@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"writ/actors/sink"
-	"writ/internal/base/problem"
+	"writ/base/problem"
 	"writ/internal/services/verify"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"

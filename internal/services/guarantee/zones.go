@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"writ/internal/base/problem"
+	"writ/base/problem"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

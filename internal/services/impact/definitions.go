@@ -9,15 +9,15 @@ import (
 	"strings"
 	"time"
 
+	"writ/actors/apps/definitions"
+	"writ/actors/apps/manifest"
+	"writ/actors/apps/schema"
 	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/actors/source"
-	"writ/internal/base/entityext"
-	"writ/internal/kinds/apps/manifest"
-	"writ/internal/kinds/definitions"
-	"writ/internal/kinds/schema"
+	"writ/base/entityext"
 	"writ/internal/services/guarantee"
 	"writ/internal/services/readers"
+	"writ/internal/services/source"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

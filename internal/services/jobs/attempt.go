@@ -17,8 +17,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
-	"writ/internal/base/entityext"
-	"writ/internal/base/util/truncate"
+	"writ/base/entityext"
+	"writ/base/truncate"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )

@@ -15,10 +15,10 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
+	"writ/base/wait"
 	"writ/cmd/node/cli"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
-	"writ/internal/base/util/wait"
 	"writ/internal/tools/exitcode"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/virtual"

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
-	"writ/internal/base/entityext"
+	"writ/base/entityext"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -3,7 +3,7 @@ package jobs
 import (
 	"time"
 
-	"writ/internal/base/problem"
+	"writ/base/problem"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )

@@ -12,9 +12,9 @@ import (
 	"sync"
 
 	"writ/actors/entity"
-	"writ/internal/base/entityext"
-	"writ/internal/base/platform/durable"
-	"writ/internal/base/task"
+	"writ/base/durable"
+	"writ/base/entityext"
+	"writ/base/task"
 )
 
 // comparedFile is the name of the file in the data directory that holds a [comparedShards].

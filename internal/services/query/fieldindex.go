@@ -5,8 +5,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/actors/entity"
-	"writ/internal/base/entityext"
-	"writ/internal/base/indexkey"
+	"writ/base/entityext"
+	"writ/base/indexkey"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
 )

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"writ/actors/entity"
-	"writ/internal/base/shardwalk"
-	"writ/internal/base/timerrole"
+	"writ/base/timerrole"
+	"writ/internal/api/shardwalk"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 )

@@ -13,10 +13,10 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"writ/actors/apps/journal"
 	"writ/actors/entity"
-	"writ/internal/base/indexkey"
-	"writ/internal/base/shardwalk"
-	"writ/internal/kinds/journal"
+	"writ/base/indexkey"
+	"writ/internal/api/shardwalk"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"

@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
+	"writ/actors/apps/journal"
 	"writ/actors/entity"
-	"writ/internal/base/task"
-	"writ/internal/kinds/journal"
+	"writ/base/task"
 	"writ/persistence"
 	journalv1 "writ/proto/writ/journal/v1"
 	writv1 "writ/proto/writ/v1"

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
-	"writ/internal/base/fieldtype"
-	"writ/internal/base/task"
+	"writ/base/fieldtype"
+	"writ/base/task"
 	"writ/persistence"
 	writv1 "writ/proto/writ/v1"
 )

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"writ/actors/apps/journal"
 	"writ/actors/entity"
-	"writ/internal/kinds/journal"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"

@@ -13,9 +13,9 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 
-	"writ/internal/base/fault"
-	"writ/internal/base/task"
-	"writ/internal/kinds/journal"
+	"writ/actors/apps/journal"
+	"writ/base/fault"
+	"writ/base/task"
 	"writ/persistence"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"

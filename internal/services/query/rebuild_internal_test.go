@@ -3,8 +3,8 @@ package query
 import (
 	"testing"
 
+	"writ/actors/apps/journal"
 	"writ/actors/entity"
-	"writ/internal/kinds/journal"
 	"writ/persistence"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"writ/internal/base/task"
-	"writ/internal/kinds/journal"
+	"writ/actors/apps/journal"
+	"writ/base/task"
 )
 
 const (

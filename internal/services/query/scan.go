@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"writ/actors/apps/journal"
 	"writ/actors/entity"
-	"writ/internal/base/task"
-	"writ/internal/kinds/journal"
+	"writ/base/task"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 )

@@ -10,10 +10,10 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"writ/actors/apps/journal"
+	"writ/actors/apps/schema"
 	"writ/actors/entity"
-	"writ/internal/base/shardwalk"
-	"writ/internal/kinds/journal"
-	"writ/internal/kinds/schema"
+	"writ/internal/api/shardwalk"
 	"writ/persistence"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"writ/internal/base/entityext"
+	"writ/base/entityext"
 )
 
 // upgradedTables returns the sorted names of the kind's tables that are declared with entity.UpgradeTable.

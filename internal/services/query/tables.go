@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"writ/internal/kinds/journal"
+	"writ/actors/apps/journal"
 	writv1 "writ/proto/writ/v1"
 )
 

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"writ/actors/apps/journal"
 	"writ/actors/entity"
-	"writ/internal/kinds/journal"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"

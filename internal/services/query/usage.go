@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"writ/actors/entity"
-	"writ/internal/base/shardwalk"
+	"writ/internal/api/shardwalk"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 )

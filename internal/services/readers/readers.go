@@ -2,9 +2,9 @@
 package readers
 
 import (
-	"writ/actors/source"
 	"writ/connectors/kafka"
 	"writ/connectors/postgres"
+	"writ/internal/services/source"
 )
 
 // All returns the readers of Kafka topics and PostgreSQL tables.

@@ -11,11 +11,11 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/apps/manifest"
+	"writ/actors/apps/schema"
 	"writ/actors/entity"
-	"writ/internal/base/entityext"
-	"writ/internal/base/format"
-	"writ/internal/kinds/apps/manifest"
-	"writ/internal/kinds/schema"
+	"writ/base/entityext"
+	"writ/base/format"
 	nodev1 "writ/proto/writ/node/v1"
 	testingv1 "writ/test/proto/writ/testing/v1"
 )

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 )
 
 // startInterval is the pause between a starting node's attempts, for which calls may be waiting.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/base/pause"
 	"writ/internal/api/auth"
-	"writ/internal/base/util/pause"
 )
 
 // logInterval is how often a node looks whether its tokens or schedules have changed.

@@ -9,13 +9,13 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"writ/actors/entity"
-	"writ/internal/base/shardmap"
-	"writ/internal/base/shardwalk"
-	"writ/internal/base/util/protoref"
+	"writ/base/protoref"
+	"writ/internal/api/shardwalk"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
+	"writ/sharding/shardmap"
 )
 
 // The audit compares the two ends of each lane: the local end, in the shard being audited, and the remote

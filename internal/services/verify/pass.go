@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/shardmap"
 	"writ/persistence"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding/shardmap"
 )
 
 // pass is one audit of one shard.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"writ/internal/base/task"
+	"writ/base/task"
 	"writ/persistence"
 	"writ/persistence/replica"
 )

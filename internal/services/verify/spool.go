@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/task"
+	"writ/base/task"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"

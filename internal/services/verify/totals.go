@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"writ/internal/base/lineage"
-	"writ/internal/base/shardwalk"
+	"writ/base/lineage"
+	"writ/internal/api/shardwalk"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

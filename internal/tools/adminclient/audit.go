@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/client"
-	"writ/internal/base/shardwalk"
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
+	"writ/internal/api/shardwalk"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

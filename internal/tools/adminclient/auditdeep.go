@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/base/util/userjson"
+	"writ/base/userjson"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -13,11 +13,11 @@ import (
 	"google.golang.org/grpc"
 
 	"writ/actors/client"
+	"writ/base/bearer"
+	"writ/base/dial"
+	"writ/base/plaintext"
+	"writ/base/socket"
 	"writ/internal/api/auth"
-	"writ/internal/base/dial"
-	"writ/internal/base/platform/socket"
-	"writ/internal/base/util/bearer"
-	"writ/internal/base/util/plaintext"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )

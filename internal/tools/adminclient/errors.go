@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/client"
-	"writ/internal/base/grpcerr"
+	"writ/base/grpcerr"
 )
 
 // callError is the error of a call, with a text for the command line.

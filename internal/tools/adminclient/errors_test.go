@@ -12,7 +12,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/internal/base/grpcerr"
+	"writ/base/grpcerr"
 )
 
 // TestReadable checks how errors are reworded, using the exact texts that gRPC produces.

@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 
 	"writ/actors/entity"
-	"writ/internal/base/grpcerr"
+	"writ/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/certs"
 )

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	"writ/internal/services/jobs"
 	nodev1 "writ/proto/writ/node/v1"
 )

@@ -13,12 +13,12 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/shardmap"
-	"writ/internal/base/shardwalk"
-	"writ/internal/base/storedtext"
+	"writ/base/storedtext"
+	"writ/internal/api/shardwalk"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
+	"writ/sharding/shardmap"
 )
 
 // Lane describes a lane in a listing, together with the shard that stores it.

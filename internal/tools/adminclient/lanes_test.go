@@ -9,12 +9,12 @@ import (
 
 	"google.golang.org/grpc"
 
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/shardmap"
-	"writ/internal/base/util/protoref"
+	"writ/base/grpcerr"
+	"writ/base/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
+	"writ/sharding/shardmap"
 )
 
 // splitsWhileListing is a cluster of one shard. It and its first child are each sealed after

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"writ/internal/base/grpcerr"
+	"writ/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

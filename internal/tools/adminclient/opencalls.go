@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"writ/actors/sink"
-	"writ/internal/base/storedtext"
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
+	"writ/base/storedtext"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/internal/base/problem"
+	"writ/base/problem"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )

@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/grpc"
 
+	"writ/base/preview"
 	"writ/internal/api/auth"
-	"writ/internal/base/util/preview"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 )

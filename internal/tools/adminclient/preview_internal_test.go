@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"writ/actors/client"
-	"writ/internal/base/util/preview"
+	"writ/base/preview"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -10,9 +10,9 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"writ/actors/entity"
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/platform/socket"
-	"writ/internal/base/util/pause"
+	"writ/base/grpcerr"
+	"writ/base/pause"
+	"writ/base/socket"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/virtual"
 )

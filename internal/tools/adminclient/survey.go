@@ -11,10 +11,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/internal/base/shardmap"
-	"writ/internal/base/shardwalk"
+	"writ/internal/api/shardwalk"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding/shardmap"
 )
 
 const (

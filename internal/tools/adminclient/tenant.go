@@ -9,9 +9,9 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"writ/base/grpcerr"
+	"writ/base/header"
 	"writ/internal/api/auth"
-	"writ/internal/base/grpcerr"
-	"writ/internal/base/header"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

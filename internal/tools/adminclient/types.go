@@ -22,10 +22,10 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"writ/internal/base/commandjson"
-	"writ/internal/base/header"
-	"writ/internal/kinds/schema"
-	"writ/internal/kinds/stored"
+	"writ/actors/apps/schema"
+	"writ/actors/apps/stored"
+	"writ/base/commandjson"
+	"writ/base/header"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

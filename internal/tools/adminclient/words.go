@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/base/platform/shell"
-	"writ/internal/base/util/plural"
+	"writ/base/plural"
+	"writ/base/shell"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/client"
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )

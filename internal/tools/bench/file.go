@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"writ/actors/client"
-	"writ/internal/base/platform/system"
+	"writ/base/system"
 	"writ/internal/tools/bulk"
 	"writ/internal/tools/exitcode"
 )

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 )
 
 // maxPeriod limits the delays that are computed from the rate, so that a tiny rate cannot overflow a

@@ -9,8 +9,8 @@ import (
 	"io"
 	"os"
 
-	"writ/internal/base/util/configfile"
-	"writ/internal/base/util/userjson"
+	"writ/base/configfile"
+	"writ/base/userjson"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"writ/internal/base/commandjson"
-	"writ/internal/base/fieldtype"
+	"writ/base/commandjson"
+	"writ/base/fieldtype"
 	"writ/internal/tools/adminclient"
 )
 

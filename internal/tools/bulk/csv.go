@@ -17,8 +17,8 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/internal/base/commandjson"
-	"writ/internal/base/fieldtype"
+	"writ/base/commandjson"
+	"writ/base/fieldtype"
 	"writ/internal/tools/exitcode"
 )
 

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"writ/internal/base/commandjson"
+	"writ/base/commandjson"
 	"writ/internal/tools/adminclient"
 	accountv1 "writ/proto/writ/account/v1"
 	writv1 "writ/proto/writ/v1"

@@ -13,7 +13,7 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/internal/base/fieldtype"
+	"writ/base/fieldtype"
 	schemav1 "writ/proto/writ/schema/v1"
 )
 

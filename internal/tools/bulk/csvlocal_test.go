@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"writ/internal/base/fieldtype"
+	"writ/base/fieldtype"
 	schemav1 "writ/proto/writ/schema/v1"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"writ/internal/base/fieldtype"
+	"writ/base/fieldtype"
 	schemav1 "writ/proto/writ/schema/v1"
 )
 

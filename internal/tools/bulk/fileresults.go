@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"writ/actors/client"
-	"writ/internal/base/util/userjson"
+	"writ/base/userjson"
 	"writ/internal/tools/exitcode"
 )
 

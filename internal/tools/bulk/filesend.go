@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/client"
-	"writ/internal/base/grpcerr"
+	"writ/base/grpcerr"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/exitcode"
 )

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/client"
-	"writ/internal/base/util/preview"
+	"writ/base/preview"
 )
 
 // Forecast counts what the valid lines of a file would do if they were sent now.

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 )
 
 // pacer limits the rate of commands by spacing them evenly. Idle time earns no credit, so no burst follows a

@@ -5,7 +5,7 @@ import (
 	"io"
 	"strings"
 
-	"writ/internal/base/util/userjson"
+	"writ/base/userjson"
 )
 
 // remarks collects messages, such as warnings, about the lines of an input file. A message that applies to

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"writ/actors/client"
-	"writ/internal/base/util/plural"
+	"writ/base/plural"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/exitcode"
 )

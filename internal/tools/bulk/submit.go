@@ -8,10 +8,10 @@ import (
 
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"writ/actors/apps/stored"
 	"writ/actors/client"
-	"writ/internal/base/commandjson"
-	"writ/internal/base/util/preview"
-	"writ/internal/kinds/stored"
+	"writ/base/commandjson"
+	"writ/base/preview"
 )
 
 // Submit sends one command. The outcome's Replayed field is set only if the command had been executed before

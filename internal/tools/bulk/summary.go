@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"writ/actors/client"
-	"writ/internal/base/util/plural"
+	"writ/base/plural"
 	"writ/internal/tools/exitcode"
 )
 

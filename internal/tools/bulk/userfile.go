@@ -9,7 +9,7 @@ import (
 	"os"
 	"regexp"
 
-	"writ/internal/base/util/configfile"
+	"writ/base/configfile"
 )
 
 // This file reads other files than those of commands, in the same encodings and layouts.

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/process"
 	nodev1 "writ/proto/writ/node/v1"

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"writ/internal/base/util/pause"
-	"writ/internal/base/util/plural"
+	"writ/base/pause"
+	"writ/base/plural"
 	"writ/internal/tools/bulk"
 	"writ/internal/tools/process"
 )

@@ -8,7 +8,7 @@ import (
 	"os"
 	"sync"
 
-	"writ/internal/base/fault/boundary"
+	"writ/base/fault/boundary"
 	"writ/internal/tools/process"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"writ/internal/base/fault/boundary"
+	"writ/base/fault/boundary"
 )
 
 // maxReplies limits the calls of sink functions whose replies are remembered, to about 40 MB.

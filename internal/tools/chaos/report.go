@@ -8,8 +8,8 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"writ/internal/base/fault/boundary"
-	"writ/internal/base/util/plural"
+	"writ/base/fault/boundary"
+	"writ/base/plural"
 	"writ/internal/tools/adminclient"
 )
 

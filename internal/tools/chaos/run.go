@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"writ/internal/base/util/pause"
-	"writ/internal/kinds/apps/manifest"
+	"writ/actors/apps/manifest"
+	"writ/base/pause"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/process"
 )

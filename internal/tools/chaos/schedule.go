@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/internal/base/fault/boundary"
+	"writ/base/fault/boundary"
 )
 
 const (

@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"writ/internal/base/fault/boundary"
-	"writ/internal/base/util/pause"
+	"writ/base/fault/boundary"
+	"writ/base/pause"
 )
 
 // Even a short file lasts for all kills, with slow recoveries and with boundaries that it never reaches.

@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"writ/internal/base/fault/boundary"
-	"writ/internal/base/problem"
+	"writ/base/fault/boundary"
+	"writ/base/problem"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"

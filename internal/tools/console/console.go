@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
-	"writ/internal/base/header"
+	"writ/base/header"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"

@@ -9,9 +9,9 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"writ/base/catalogjson"
+	"writ/base/header"
 	"writ/internal/api/auth"
-	"writ/internal/base/catalogjson"
-	"writ/internal/base/header"
 	"writ/internal/tools/explain"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"

@@ -5,7 +5,7 @@ import (
 	"net/url"
 	"time"
 
-	"writ/internal/base/catalogjson"
+	"writ/base/catalogjson"
 	writv1 "writ/proto/writ/v1"
 )
 

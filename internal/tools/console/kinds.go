@@ -5,7 +5,7 @@ import (
 	"net/url"
 	"strconv"
 
-	"writ/internal/kinds/saga"
+	"writ/actors/apps/saga"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )

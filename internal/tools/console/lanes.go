@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/kinds/stored"
+	"writ/actors/apps/stored"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"

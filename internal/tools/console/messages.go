@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"writ/internal/kinds/stored"
+	"writ/actors/apps/stored"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 

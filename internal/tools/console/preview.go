@@ -6,7 +6,7 @@ import (
 	"net/url"
 	"slices"
 
-	previews "writ/internal/base/util/preview"
+	previews "writ/base/preview"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"

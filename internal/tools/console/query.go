@@ -5,8 +5,8 @@ import (
 	"context"
 	"net/url"
 
-	"writ/internal/base/commandjson"
-	"writ/internal/base/entityext"
+	"writ/base/commandjson"
+	"writ/base/entityext"
 	writv1 "writ/proto/writ/v1"
 )
 

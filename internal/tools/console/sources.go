@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/actors/source"
+	"writ/internal/services/source"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/base/timerrole"
+	"writ/base/timerrole"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )

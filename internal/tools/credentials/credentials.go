@@ -13,8 +13,8 @@ import (
 	"runtime"
 	"time"
 
+	"writ/base/system"
 	"writ/internal/api/auth"
-	"writ/internal/base/platform/system"
 )
 
 // These are the files in the directory, as slash-separated paths. The Compose files name them too.

@@ -3,8 +3,8 @@ package deploycheck
 import (
 	"context"
 
+	"writ/actors/apps/schema"
 	"writ/actors/entity"
-	"writ/internal/kinds/schema"
 	"writ/internal/node/workersink"
 	"writ/internal/services/impact"
 	nodev1 "writ/proto/writ/node/v1"

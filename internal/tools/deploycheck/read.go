@@ -9,10 +9,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"writ/actors/apps/saga"
+	"writ/actors/apps/schema"
 	"writ/actors/entity"
-	"writ/internal/base/util/pause"
-	"writ/internal/kinds/saga"
-	"writ/internal/kinds/schema"
+	"writ/base/pause"
 	"writ/internal/services/jobs"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"

@@ -5,8 +5,8 @@ import (
 
 	"google.golang.org/grpc/status"
 
+	"writ/actors/apps/schema"
 	"writ/actors/entity"
-	"writ/internal/kinds/schema"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"writ/internal/base/util/plural"
+	"writ/base/plural"
 	"writ/internal/tools/adminclient"
 
-	"writ/internal/base/timerrole"
+	"writ/base/timerrole"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -10,12 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/base/util/plural"
+	"writ/base/plural"
 	"writ/internal/tools/adminclient"
 
+	"writ/actors/apps/saga"
 	"writ/actors/entity"
-	"writ/internal/base/storedtext"
-	"writ/internal/kinds/saga"
+	"writ/base/storedtext"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/base/util/plural"
-	"writ/internal/base/util/userjson"
+	"writ/base/plural"
+	"writ/base/userjson"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/base/util/truncate"
-	"writ/internal/kinds/saga"
+	"writ/actors/apps/saga"
+	"writ/base/truncate"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/internal/base/util/plural"
+	"writ/base/plural"
 	"writ/internal/tools/adminclient"
 
 	nodev1 "writ/proto/writ/node/v1"

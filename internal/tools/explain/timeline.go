@@ -11,7 +11,7 @@ import (
 
 	"writ/internal/tools/adminclient"
 
-	"writ/internal/kinds/saga"
+	"writ/actors/apps/saga"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

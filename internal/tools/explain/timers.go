@@ -6,7 +6,7 @@ import (
 
 	"writ/internal/tools/adminclient"
 
-	"writ/internal/base/timerrole"
+	"writ/base/timerrole"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"writ/internal/base/util/plural"
+	"writ/base/plural"
 	"writ/internal/tools/adminclient"
 
 	"writ/actors/entity"

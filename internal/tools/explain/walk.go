@@ -9,7 +9,7 @@ import (
 
 	"writ/internal/tools/adminclient"
 
-	"writ/internal/base/chain"
+	"writ/base/chain"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -14,9 +14,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"writ/actors/apps/journal"
 	"writ/actors/entity"
-	"writ/internal/base/catalogjson"
-	"writ/internal/kinds/journal"
+	"writ/base/catalogjson"
 	"writ/persistence"
 	journalv1 "writ/proto/writ/journal/v1"
 	sinkv1 "writ/proto/writ/sink/v1"

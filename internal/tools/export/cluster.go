@@ -15,7 +15,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/internal/base/catalogjson"
+	"writ/base/catalogjson"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

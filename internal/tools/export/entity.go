@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"strings"
 
+	"writ/actors/apps/journal"
 	"writ/actors/entity"
-	"writ/internal/kinds/journal"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"writ/internal/kinds/stored"
+	"writ/actors/apps/stored"
 )
 
 // Selection says which data is exported.

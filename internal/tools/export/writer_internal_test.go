@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"writ/internal/kinds/stored"
+	"writ/actors/apps/stored"
 )
 
 func TestMessageWithoutAJSONFormIsKeptAsBytes(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/internal/base/fieldtype"
-	"writ/internal/kinds/schema"
+	"writ/actors/apps/schema"
+	"writ/base/fieldtype"
 	schemav1 "writ/proto/writ/schema/v1"
 )
 

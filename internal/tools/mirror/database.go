@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"writ/internal/base/util/pgdial"
+	"writ/base/pgdial"
 )
 
 const (

@@ -13,9 +13,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"writ/actors/apps/stored"
 	"writ/actors/entity"
-	"writ/internal/base/util/pause"
-	"writ/internal/kinds/stored"
+	"writ/base/pause"
 	"writ/internal/services/query"
 	"writ/internal/tools/adminclient"
 )

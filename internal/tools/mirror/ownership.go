@@ -9,7 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	"writ/internal/services/query"
 )
 

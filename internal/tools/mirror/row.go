@@ -18,8 +18,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"writ/internal/base/fieldtype"
-	"writ/internal/kinds/stored"
+	"writ/actors/apps/stored"
+	"writ/base/fieldtype"
 	schemav1 "writ/proto/writ/schema/v1"
 	writv1 "writ/proto/writ/v1"
 )

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"strconv"
 
-	"writ/internal/base/platform/system"
+	"writ/base/system"
 )
 
 // The ports given out lie below those that the system usually picks for outgoing

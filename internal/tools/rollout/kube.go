@@ -17,7 +17,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/base/platform/socket"
+	"writ/base/socket"
 )
 
 const (

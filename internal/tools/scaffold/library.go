@@ -7,7 +7,7 @@ import (
 	"regexp"
 	"strings"
 
-	"writ/internal/base/platform/shell"
+	"writ/base/shell"
 )
 
 // copyDir is where a Go project keeps its copy of Writ.
@@ -45,7 +45,7 @@ func (l library) version(files tree) string {
 }
 
 // goSources lists the parts of Writ's source tree from which its public packages are built, including the test kits.
-const goSources = `LICENSE go.mod go.sum actors cmd connectors internal persistence proto sharding
+const goSources = `LICENSE go.mod go.sum actors base cmd connectors internal persistence proto sharding
 	sdk/sdk.go sdk/python/writ sdk/typescript/src test/chaos test/check test/servers examples/shop/kinds`
 
 // goLibrary returns the files of Writ's source that a Go project needs.

@@ -11,7 +11,7 @@ import (
 	"regexp"
 	"strings"
 
-	"writ/internal/base/platform/system"
+	"writ/base/system"
 )
 
 const (

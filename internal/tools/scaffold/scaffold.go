@@ -15,7 +15,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/internal/base/platform/shell"
+	"writ/base/shell"
 )
 
 //go:embed all:_project

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/internal/base/platform/system"
+	"writ/base/system"
 	"writ/sdk"
 )
 

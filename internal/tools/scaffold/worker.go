@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"writ/internal/base/platform/shell"
+	"writ/base/shell"
 	"writ/sdk"
 )
 

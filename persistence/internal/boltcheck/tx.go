@@ -8,7 +8,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"writ/internal/base/platform/system"
+	"writ/base/system"
 	"writ/persistence/internal/codec"
 )
 

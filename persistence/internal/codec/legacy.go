@@ -1,6 +1,6 @@
 package codec
 
-import "writ/internal/base/format/former"
+import "writ/base/format/former"
 
 // BucketsOf returns the buckets that exist in the format f. A shard's header has hashes only for these
 // buckets, so that a newer version of Writ, which knows more buckets, writes the same header as an older one.

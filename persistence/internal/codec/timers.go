@@ -3,7 +3,7 @@ package codec
 import (
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"writ/internal/base/timerrole"
+	"writ/base/timerrole"
 	"writ/persistence/internal/wire"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"writ/internal/base/platform/system"
+	"writ/base/system"
 )
 
 // bbolt does not promise that a value stays where it was written, or what precedes it there. If this test fails with a

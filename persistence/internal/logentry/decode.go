@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"writ/internal/base/format"
+	"writ/base/format"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/wire"
 	recordv1 "writ/proto/writ/record/v1"

@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/format"
+	"writ/base/format"
 	"writ/persistence/internal/codec"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"

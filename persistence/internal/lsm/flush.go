@@ -8,7 +8,7 @@ import (
 
 	"github.com/tidwall/btree"
 
-	"writ/internal/base/fault"
+	"writ/base/fault"
 	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/layout"

@@ -16,7 +16,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"writ/actors/entity"
-	"writ/internal/base/platform/system"
+	"writ/base/system"
 	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/layout"

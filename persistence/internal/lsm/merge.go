@@ -3,7 +3,7 @@ package lsm
 import (
 	"slices"
 
-	"writ/internal/base/fault"
+	"writ/base/fault"
 	"writ/persistence/internal/boltcheck"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/tidwall/btree"
 
-	"writ/internal/base/util/longlock"
+	"writ/base/longlock"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/extent"
 	"writ/persistence/internal/layout"

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"math"
 
-	"writ/internal/base/format/former"
+	"writ/base/format/former"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/logentry"
 	recordv1 "writ/proto/writ/record/v1"

@@ -1,7 +1,7 @@
 package machine
 
 import (
-	"writ/internal/base/timerrole"
+	"writ/base/timerrole"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/logentry"
 	"writ/persistence/internal/shardfile"

@@ -11,7 +11,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"writ/internal/base/platform/system"
+	"writ/base/system"
 	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/layout"
 	recordv1 "writ/proto/writ/record/v1"

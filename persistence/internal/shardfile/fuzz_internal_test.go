@@ -5,7 +5,7 @@ import (
 	"os"
 	"testing"
 
-	"writ/internal/base/format"
+	"writ/base/format"
 )
 
 // FuzzFile: whatever stands in a file, reading it ends, with content or an

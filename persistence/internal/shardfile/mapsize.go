@@ -5,7 +5,7 @@ import (
 	"math/bits"
 	"os"
 
-	"writ/internal/base/platform/system"
+	"writ/base/system"
 	"writ/persistence/internal/boltcheck"
 )
 

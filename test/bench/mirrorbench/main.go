@@ -21,8 +21,8 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
+	"writ/base/pause"
 	"writ/cmd/node/cli"
-	"writ/internal/base/util/pause"
 	v1 "writ/test/proto/writ/testing/v1"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/dbos-inc/dbos-transact-golang/dbos"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 )
 
 func shopOnDBOS(ctx context.Context, r *run, vendorURL string) (*load, []string, error) {

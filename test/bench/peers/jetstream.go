@@ -16,7 +16,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 )
 
 func serveNATS(dir, address, member string, members []string) error {

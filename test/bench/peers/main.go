@@ -19,8 +19,8 @@ import (
 	"syscall"
 	"time"
 
-	"writ/internal/base/platform/heap"
-	"writ/internal/base/platform/system"
+	"writ/base/heap"
+	"writ/base/system"
 )
 
 // The load, which is that of "writ bench" by default.

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 	"writ/internal/tools/process"
 	"writ/test/bench/peers/aged"
 	"writ/test/bench/peers/volume"

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"sync"
 
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 	"writ/internal/tools/process"
 )
 

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 )
 
 // peer measures the service on a store, whose servers start starts. Its CPU time leaves out the events that

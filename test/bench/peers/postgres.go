@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 	"writ/internal/tools/process"
 )
 

@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 )
 
 // startReplicatedLog starts two followers of a bare log, and returns the leader's file and their addresses. With

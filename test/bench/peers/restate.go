@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 	"writ/internal/tools/process"
 )
 

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"writ/internal/base/apilimits"
+	"writ/base/apilimits"
 )
 
 // serve is the gRPC service before a store, with its relay. It listens once the store is ready.

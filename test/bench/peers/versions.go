@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 )
 
 // These name the rows of "make peers-versions".

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/base/util/wait"
+	"writ/base/wait"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/process"
 	nodev1 "writ/proto/writ/node/v1"

@@ -21,7 +21,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/worker"
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	"writ/internal/tools/process"
 	nodev1 "writ/proto/writ/node/v1"
 	v1 "writ/test/proto/writ/testing/v1"

@@ -19,7 +19,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	accountv1 "writ/proto/writ/account/v1"
 	"writ/test/bench/load/plan"
 )

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"writ/actors/client"
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	"writ/internal/tools/process"
 )
 

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	"writ/internal/tools/process"
 )
 

@@ -22,7 +22,7 @@ import (
 	"writ/actors/account"
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/internal/base/util/protoref"
+	"writ/base/protoref"
 	"writ/persistence"
 	"writ/persistence/replica"
 	accountv1 "writ/proto/writ/account/v1"

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	"writ/internal/tools/process"
 )
 

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"writ/actors/client"
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/bench/load/plan"
 )

@@ -18,7 +18,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	"writ/internal/tools/process"
 )
 

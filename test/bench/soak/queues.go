@@ -12,8 +12,8 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/internal/base/problem"
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
+	"writ/base/problem"
 	"writ/internal/tools/process"
 	"writ/test/bench/load/plan"
 )

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/client"
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	accountv1 "writ/proto/writ/account/v1"
 	testingv1 "writ/test/proto/writ/testing/v1"
 )

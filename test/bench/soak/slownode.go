@@ -18,9 +18,9 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
+	"writ/base/pause"
+	"writ/base/problem"
 	"writ/internal/api/auth"
-	"writ/internal/base/problem"
-	"writ/internal/base/util/pause"
 	"writ/sharding"
 )
 

@@ -13,8 +13,8 @@ import (
 	"strconv"
 	"time"
 
-	"writ/internal/base/platform/socket"
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
+	"writ/base/socket"
 	"writ/internal/tools/process"
 	"writ/test/chaos"
 )

@@ -19,8 +19,8 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/internal/base/format"
-	"writ/internal/base/util/protoref"
+	"writ/base/format"
+	"writ/base/protoref"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"

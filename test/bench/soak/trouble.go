@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"writ/actors/client"
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	"writ/test/bench/load/plan"
 )
 

@@ -40,13 +40,13 @@ func (o *overlay) changeProduct() {
 	o.replace("actors/internal/relay/sender.go", `, maxBatchBytes$`, ", int(maxBatchBytes)")
 
 	// No valid budget is small enough for this test's load to fill it.
-	const heap = "internal/base/platform/heap"
+	const heap = "base/heap"
 	o.declare(heap, "//go:linkname workBytes writ/test/combined.workBytes\nvar workBytes int64")
 	o.prepend(heap+"/budget.go", "(b *Budget) essential", "if share == workShare && workBytes > 0 { return workBytes }")
 	o.declare("cmd/node/node", "func (n *Node) ReservedBytes() int64 { return n.local.WorkBytes() }")
 
 	// The kernel's page cache differs from run to run, so the seed decides which reads miss it.
-	const system = "internal/base/platform/system"
+	const system = "base/system"
 	o.declare(system, "import \"math/rand/v2\"\nfunc drawMiss() bool { return rand.N(32) == 0 }")
 	o.prepend(system+"/disk_linux.go", "(d *Disk) ReadCached", "if true { return !drawMiss() && d.Read(b, at) == nil }")
 	o.prepend(system+"/disk_linux.go", "(d *Disk) ReadUncached", "if true { return d.Read(b, at) }")
@@ -58,7 +58,7 @@ func (o *overlay) changeProduct() {
 	o.replace(cluster+"/controller.go", `s\.ActiveFormat = max\(activeFormat\(s\), readByAll\(s\)\)$`, "$0; if firstFormat != 0 { s.ActiveFormat = firstFormat }")
 
 	// A cluster that begins in the previous format, to which a restore can return, runs the manifests of the previous library.
-	const manifest = "internal/kinds/apps/manifest"
+	const manifest = "actors/apps/manifest"
 	o.declare(manifest, `
 		import ("google.golang.org/protobuf/proto"; appv1 "writ/proto/writ/app/v1")
 		//go:linkname firstFormat writ/test/combined.firstFormat
@@ -72,7 +72,7 @@ func (o *overlay) changeProduct() {
 		}`)
 	o.replace(manifest+"/describe.go", `sortDeclarations\(m\)$`, "m = ofFirstFormat(m); $0")
 
-	const fault = "internal/base/fault"
+	const fault = "base/fault"
 	o.declare(fault, "//go:linkname atPoint writ/test/combined.atPoint\nvar atPoint func(Name) error")
 	o.replace(fault+"/off.go", `^func Point\(Name\) error \{ return nil \}$`, "func Point(name Name) error { return atPoint(name) }")
 
@@ -82,7 +82,7 @@ func (o *overlay) changeProduct() {
 
 	const activation = "actors/internal/activation"
 	o.declare(activation, `
-		import ("writ/internal/base/timerrole"; nodev1 "writ/proto/writ/node/v1"; recordv1 "writ/proto/writ/record/v1")
+		import ("writ/base/timerrole"; nodev1 "writ/proto/writ/node/v1"; recordv1 "writ/proto/writ/record/v1")
 		//go:linkname storedSaga writ/test/combined.storedSaga
 		var storedSaga func(*recordv1.Timer, *recordv1.Commit, []*recordv1.Timer, *nodev1.Restore)
 		func (a *activation) showSagas(p *proposal) {

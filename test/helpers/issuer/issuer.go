@@ -25,7 +25,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
-	"writ/internal/base/platform/socket"
+	"writ/base/socket"
 	"writ/test/helpers/certs"
 )
 

@@ -11,9 +11,9 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/worker"
+	"writ/base/socket"
 	"writ/internal/api/auth"
 	"writ/internal/api/keys"
-	"writ/internal/base/platform/socket"
 	"writ/internal/tools/adminclient"
 )
 

@@ -19,10 +19,10 @@ import (
 	"testing"
 	"time"
 
+	"writ/base/durable"
 	"writ/cmd/node/node"
 	"writ/internal/api/auth"
 	"writ/internal/api/keys"
-	"writ/internal/base/platform/durable"
 	"writ/test/helpers/certs"
 )
 

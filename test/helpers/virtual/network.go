@@ -16,7 +16,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"writ/internal/base/platform/socket"
+	"writ/base/socket"
 )
 
 // Network is a TCP and UDP network in memory. Data on a cut link waits until the link is healed, as it does

@@ -1,7 +1,7 @@
 // Package virtual runs a test of real nodes in virtual time, on a network in memory. Waiting for an election
 // or a window then takes no time, and a busy machine cannot cause a timeout or a change of leader.
 //
-// Such a test must open its sockets through internal/base/platform/socket, or use [NewServer], [DialGRPC] and
+// Such a test must open its sockets through base/socket, or use [NewServer], [DialGRPC] and
 // http.DefaultClient. It cannot call t.Run or t.Parallel; a parent test can call [Run] instead.
 package virtual
 
@@ -20,8 +20,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"writ/internal/base/platform/socket"
-	"writ/internal/base/platform/system"
+	"writ/base/socket"
+	"writ/base/system"
 )
 
 const (

@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 	"testing"
 
+	"writ/base/wait"
 	"writ/cmd/node/node"
-	"writ/internal/base/util/wait"
 )
 
 // logShown is how many bytes of a node's log a failed test prints.

@@ -7,9 +7,9 @@ import (
 	"net/http"
 	"time"
 
+	"writ/actors/apps/remote"
+	"writ/base/workerproto"
 	"writ/connectors"
-	"writ/internal/base/workerproto"
-	"writ/internal/kinds/remote"
 )
 
 // Of returns the call for an event, without its timeout and its data.

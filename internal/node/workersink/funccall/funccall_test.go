@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
+	"writ/actors/apps/remote"
+	"writ/base/workerproto"
 	"writ/connectors"
-	"writ/internal/base/workerproto"
-	"writ/internal/kinds/remote"
 )
 
 func TestReplyThatAWorkerHasCut(t *testing.T) {

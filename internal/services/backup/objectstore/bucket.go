@@ -18,9 +18,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/internal/base/platform/socket"
-	"writ/internal/base/util/awsauth"
-	"writ/internal/base/util/httponce"
+	"writ/base/awsauth"
+	"writ/base/httponce"
+	"writ/base/socket"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"writ/internal/base/platform/durable"
-	"writ/internal/base/platform/system"
+	"writ/base/durable"
+	"writ/base/system"
 )
 
 // directory is a Store in a local directory. The files that it creates are readable only by their owner.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/base/platform/durable"
+	"writ/base/durable"
 )
 
 // Store is a directory or a bucket. It is safe for concurrent use.

@@ -9,12 +9,12 @@ import (
 	"slices"
 	"time"
 
-	"writ/internal/base/shardmap"
-	"writ/internal/base/util/protoref"
+	"writ/base/protoref"
 	"writ/persistence"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
+	"writ/sharding/shardmap"
 )
 
 // coverer chooses the shard files of the new cluster, so that their ranges cover every hash exactly once. It

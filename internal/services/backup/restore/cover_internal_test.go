@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/format"
+	"writ/base/format"
 	"writ/persistence"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"

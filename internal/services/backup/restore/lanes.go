@@ -6,8 +6,8 @@ import (
 	"errors"
 
 	"writ/actors/entity"
-	"writ/internal/base/lineage"
-	"writ/internal/base/util/protoref"
+	"writ/base/lineage"
+	"writ/base/protoref"
 	"writ/internal/services/verify"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/format/former"
-	"writ/internal/base/util/protoref"
+	"writ/base/format/former"
+	"writ/base/protoref"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"

@@ -1,7 +1,7 @@
 package restore
 
 import (
-	"writ/internal/base/format/former"
+	"writ/base/format/former"
 	"writ/internal/services/verify"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"

@@ -9,10 +9,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/apps/journal"
 	"writ/actors/entity"
-	"writ/internal/base/format/former"
-	"writ/internal/base/util/protoref"
-	"writ/internal/kinds/journal"
+	"writ/base/format/former"
+	"writ/base/protoref"
 	"writ/persistence"
 	journalv1 "writ/proto/writ/journal/v1"
 	recordv1 "writ/proto/writ/record/v1"

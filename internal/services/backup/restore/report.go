@@ -9,8 +9,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"writ/internal/base/lineage"
-	"writ/internal/base/timerrole"
+	"writ/base/lineage"
+	"writ/base/timerrole"
 	"writ/persistence"
 	"writ/persistence/replica"
 )

@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"writ/internal/base/lineage"
+	"writ/base/lineage"
 	"writ/persistence"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 
-	"writ/internal/base/format"
+	"writ/base/format"
 	"writ/persistence/consensus"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"writ/internal/base/format"
+	"writ/base/format"
 	"writ/persistence/replica/internal/syncutil"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"writ/internal/base/platform/system"
+	"writ/base/system"
 )
 
 // defaultFS returns the machine's file system.

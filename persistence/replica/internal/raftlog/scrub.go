@@ -10,7 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	"writ/persistence/replica/internal/syncutil"
 )
 

@@ -15,8 +15,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"writ/internal/base/fault"
-	"writ/internal/base/platform/system"
+	"writ/base/fault"
+	"writ/base/system"
 	"writ/persistence/replica/internal/syncutil"
 )
 

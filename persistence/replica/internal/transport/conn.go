@@ -8,8 +8,8 @@ import (
 	"net"
 	"time"
 
-	"writ/internal/base/platform/socket"
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
+	"writ/base/socket"
 	"writ/sharding"
 )
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/internal/base/format"
+	"writ/base/format"
 	"writ/sharding"
 )
 

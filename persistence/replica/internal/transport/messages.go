@@ -10,7 +10,7 @@ import (
 	"net"
 	"time"
 
-	"writ/internal/base/util/pause"
+	"writ/base/pause"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/syncutil"
 	"writ/sharding"

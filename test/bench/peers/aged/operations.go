@@ -14,7 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/internal/base/problem"
+	"writ/base/problem"
 	"writ/internal/tools/process"
 )
 

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/internal/base/problem"
+	"writ/base/problem"
 	"writ/test/bench/peers/metrics"
 )
 

@@ -1,0 +1,182 @@
+package commandjson
+
+import (
+	"bytes"
+	"encoding/json/jsontext"
+	"errors"
+	"fmt"
+	"strings"
+
+	"writ/base/configfile"
+	"writ/base/userjson"
+)
+
+// Value is a JSON value as it was written. Numbers keep their digits, and objects keep the order of their
+// names.
+type Value struct {
+	// For an object, Names holds the members' names and Members their values. For a list, Members holds the
+	// elements.
+	Names   []string
+	Members []Value
+	// Raw is the JSON of the value.
+	Raw []byte
+	// Text is the content of a string, or the digits of a number.
+	Text string
+	Sort Sort
+}
+
+// Sort is the JSON type of a value.
+type Sort byte
+
+// The types of JSON.
+const (
+	Null Sort = iota
+	Bool
+	Number
+	Text
+	List
+	Object
+)
+
+// Get returns the named member of an object, or nil.
+func (v *Value) Get(name string) *Value {
+	for i, n := range v.Names {
+		if n == name {
+			return &v.Members[i]
+		}
+	}
+	return nil
+}
+
+// Parse parses one object. Unlike encoding/json, it refuses duplicate names and invalid UTF-8, because
+// repairing them could turn two different keys into one.
+func Parse(text []byte) (*Value, error) {
+	v, err := ParseAny(text)
+	if err == nil && v.Sort != Object {
+		err = errors.New("it is not a JSON object: it must begin with { and end with }")
+	}
+	return v, err
+}
+
+// ParseAny is Parse for a value of any type.
+func ParseAny(text []byte) (*Value, error) {
+	return parse(text, maxDepth)
+}
+
+// Embedded parses v if it is a string that contains a JSON object, and returns that object. Some serializers
+// write a payload in this way. Embedded returns any other value unchanged.
+func (v *Value) Embedded() *Value {
+	if v.Sort == Text {
+		if inner, err := Parse([]byte(v.Text)); err == nil {
+			return inner
+		}
+	}
+	return v
+}
+
+// Body is like Parse for the body of a request or a record. It also accepts a byte order mark and UTF-16,
+// because the body may come from a file.
+func Body(body []byte) (*Value, error) {
+	text, err := configfile.Text(body)
+	if err != nil {
+		return nil, err
+	}
+	if len(bytes.TrimSpace(text)) == 0 {
+		return nil, errors.New("it is empty: it must be a JSON object, {…}")
+	}
+	return Parse(text)
+}
+
+// Cost estimates the memory, in bytes, that parsing a JSON text needs. A text with many small values needs
+// many times its own size.
+func Cost(text []byte) int {
+	const value = 128
+	return 3*len(text) + value*Values(text)
+}
+
+// Values returns an upper bound on the number of values within a JSON text, without parsing it.
+func Values(text []byte) int {
+	return bytes.Count(text, []byte(",")) + bytes.Count(text, []byte("[")) + bytes.Count(text, []byte("{"))
+}
+
+// maxDepth limits the nesting of values. It bounds the work for nested Any messages, which are parsed again
+// at every level.
+const maxDepth = 100
+
+// parse reads a text whose values are nested at most so deeply.
+func parse(text []byte, levels int) (*Value, error) {
+	r := reader{jsontext.NewDecoder(bytes.NewBuffer(text)), text, levels}
+	v, err := r.value()
+	if err == nil && len(bytes.Trim(text[r.InputOffset():], " \t\r\n")) > 0 {
+		err = &jsontext.SyntacticError{Err: errors.New("something follows its end"), ByteOffset: r.InputOffset()}
+	}
+	if err != nil && !errors.Is(err, errTooDeep) {
+		fault, at := userjson.Fault(err)
+		err = fmt.Errorf("%s, near %s", fault, snippet(text, at))
+	}
+	return &v, err
+}
+
+var errTooDeep = fmt.Errorf("it is nested too deeply: at most %d levels are read", maxDepth)
+
+type reader struct {
+	*jsontext.Decoder
+	text   []byte
+	levels int
+}
+
+// value reads the next value.
+func (r reader) value() (v Value, err error) {
+	if r.StackDepth() > r.levels {
+		return v, errTooDeep
+	}
+	if kind := r.PeekKind(); kind == '{' || kind == '[' {
+		return r.members(kind)
+	}
+	raw, err := r.ReadValue()
+	if err != nil {
+		return v, err
+	}
+	v.Raw = r.text[int(r.InputOffset())-len(raw) : r.InputOffset()]
+	switch kind := raw.Kind(); {
+	case kind == '"':
+		var buffer [64]byte
+		text, err := jsontext.AppendUnquote(buffer[:0], raw)
+		v.Sort, v.Text = Text, string(text)
+		return v, err
+	case kind == '0':
+		v.Sort, v.Text = Number, string(raw)
+	case kind != 'n':
+		v.Sort = Bool
+	}
+	return v, nil
+}
+
+// members reads an object or a list.
+func (r reader) members(opening jsontext.Kind) (Value, error) {
+	v := Value{Sort: List}
+	if opening == '{' {
+		v.Sort = Object
+	}
+	_, err := r.ReadToken()
+	start := r.InputOffset() - 1
+	for err == nil && r.PeekKind() != '}' && r.PeekKind() != ']' {
+		var member Value
+		if member, err = r.value(); err == nil && v.Sort == Object {
+			v.Names = append(v.Names, member.Text)
+			member, err = r.value()
+		}
+		v.Members = append(v.Members, member)
+	}
+	if err == nil {
+		_, err = r.ReadToken()
+		v.Raw = r.text[start:r.InputOffset()]
+	}
+	return v, err
+}
+
+// snippet returns the text around an offset.
+func snippet(text []byte, at int) string {
+	const around = 24
+	return userjson.OneLine(strings.ToValidUTF8(string(text[max(0, at-around):min(len(text), at+around)]), ""))
+}
