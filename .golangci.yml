@@ -91,7 +91,7 @@ linters:
         libraries: # Their dependencies become those of every user.
           list-mode: strict
           files: ["**/actors/entity/*.go", "**/actors/client/*.go", "**/actors/worker/*.go", "**/actors/account/*.go", "!$test"]
-          allow: [$gostd, writ/base/, writ/actors/entity$, writ/proto/, writ/sharding$, writ/actors/apps/manifest$, writ/actors/apps/sinkfunc$, github.com/cenkalti/backoff/v5, google.golang.org/]
+          allow: [$gostd, writ/base/, writ/actors/entity$, writ/proto/, writ/sharding$, writ/actors/apps/manifest$, writ/actors/apps/manifest$, github.com/cenkalti/backoff/v5, google.golang.org/]
         state-machine: # It must give the same result on every replica.
           list-mode: lax
           files: ["**/persistence/*.go", "**/persistence/internal/**", "**/sharding/*.go", "!$test"]
@@ -126,8 +126,8 @@ linters:
             - "**/test/chaos/*.go"
             - "**/test/check/*.go"
           allow: [
-            writ/actors/client$, writ/connectors$, writ/connectors/, writ/base/format$, writ/base/wait$,
-            writ/internal/tools/process$, writ/internal/tools/suite$, writ/proto/, writ/test/,
+            writ/actors/client$, writ/connectors$, writ/connectors/, writ/base/format$, writ/base/testutil$,
+            writ/internal/tools/process$, writ/base/testutil$, writ/proto/, writ/test/,
           ]
           deny: *other-layers
         # --- one heavy dependency, one importer --------------------------------------------
@@ -171,7 +171,7 @@ linters:
         opentelemetry-in-telemetry:
           list-mode: lax
           files: [$all, "!$test", "!**/internal/node/telemetry/*.go"]
-          deny: [{pkg: go.opentelemetry.io, desc: "only internal/node/telemetry; others use base/trace"}]
+          deny: [{pkg: go.opentelemetry.io, desc: "only internal/node/telemetry; others use base/observe"}]
         age-in-backup:
           list-mode: lax
           files: [$all, "!**/internal/services/backup/*.go"]

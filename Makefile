@@ -12,7 +12,7 @@ IMAGE    ?= writ:dev
 COMMIT   ?= $(shell git describe --always --dirty=-modified --abbrev=12 --exclude='*' 2>/dev/null)
 # Packages for the race detector. Of the stores and replicas, only the concurrent tests run, and the others
 # at night, or with: make race RACE=./persistence/...
-RACE     ?= ./actors ./actors/internal/... ./base/mux ./actors/client ./internal/api/gateway ./internal/api/route ./internal/api/gate ./sharding/cluster ./sharding/membership ./base/task ./internal/services/query
+RACE     ?= ./actors ./actors/internal/... ./base/rpc ./actors/client ./internal/api/gateway ./internal/api/route ./internal/api/gate ./sharding/cluster ./sharding/membership ./base/task ./internal/services/query
 FUZZ     ?= 50000
 COUNT    ?= 10
 BENCH    ?= .

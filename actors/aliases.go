@@ -3,7 +3,6 @@ package actors
 import (
 	"writ/actors/internal/activation"
 	"writ/actors/internal/config"
-	"writ/actors/internal/ports"
 	"writ/actors/internal/purge"
 	"writ/actors/internal/timerqueue"
 	recordv1 "writ/proto/writ/record/v1"
@@ -29,62 +28,62 @@ const DefaultMaxCrashes = config.DefaultMaxCrashes
 // The interfaces through which a runtime uses the rest of a node.
 type (
 	// Leadership is this node's authority to write to a shard during one Raft term.
-	Leadership = ports.Leadership
+	Leadership = config.Leadership
 	// Store is the applied state of one shard.
 	Store = interface {
-		ports.Store
+		config.Store
 		purge.Store
 		timerqueue.Store
 	}
 	// Transport carries batches of events to the leaders of other shards.
-	Transport = ports.Transport
+	Transport = config.Transport
 	// Bundler is a Transport that carries the batches for several shards in one call.
-	Bundler = ports.Bundler
+	Bundler = config.Bundler
 	// Freshness reports how up to date a shard's local store is.
-	Freshness = ports.Freshness
+	Freshness = config.Freshness
 	// InFlightJournal records which messages are being handled, in a way that survives a crash.
-	InFlightJournal = ports.InFlightJournal
+	InFlightJournal = config.InFlightJournal
 	// Metrics receives the runtime's counts.
-	Metrics = ports.Metrics
+	Metrics = config.Metrics
 	// Counter is the name of a metric.
-	Counter = ports.Counter
+	Counter = config.Counter
 )
 
 // The counters that a runtime reports.
 const (
-	Executed         = ports.Executed
-	Rejected         = ports.Rejected
-	Replayed         = ports.Replayed
-	Attached         = ports.Attached
-	Refused          = ports.Refused
-	ClientRefused    = ports.ClientRefused
-	DirectCalls      = ports.DirectCalls
-	Applied          = ports.Applied
-	RowsSent         = ports.RowsSent
-	Attempts         = ports.Attempts
-	Parks            = ports.Parks
-	Confirms         = ports.Confirms
-	Activations      = ports.Activations
-	Passivations     = ports.Passivations
-	HandlerFailures  = ports.HandlerFailures
-	HandlersHung     = ports.HandlersHung
-	LoadFailures     = ports.LoadFailures
-	EntitiesExpired  = ports.EntitiesExpired
-	PurgeSteps       = ports.PurgeSteps
-	PurgeFailures    = ports.PurgeFailures
-	IdleLanesRemoved = ports.IdleLanesRemoved
-	RepliesDeferred  = ports.RepliesDeferred
-	RepliesCompleted = ports.RepliesCompleted
-	SagasStarted     = ports.SagasStarted
-	SagasEnded       = ports.SagasEnded
-	ReplyAge         = ports.ReplyAge
-	TimersFired      = ports.TimersFired
-	TimersSkipped    = ports.TimersSkipped
-	TimersFailed     = ports.TimersFailed
-	TimersRefused    = ports.TimersRefused
-	TimersParked     = ports.TimersParked
-	TimersRejected   = ports.TimersRejected
-	TimerLateness    = ports.TimerLateness
+	Executed         = config.Executed
+	Rejected         = config.Rejected
+	Replayed         = config.Replayed
+	Attached         = config.Attached
+	Refused          = config.Refused
+	ClientRefused    = config.ClientRefused
+	DirectCalls      = config.DirectCalls
+	Applied          = config.Applied
+	RowsSent         = config.RowsSent
+	Attempts         = config.Attempts
+	Parks            = config.Parks
+	Confirms         = config.Confirms
+	Activations      = config.Activations
+	Passivations     = config.Passivations
+	HandlerFailures  = config.HandlerFailures
+	HandlersHung     = config.HandlersHung
+	LoadFailures     = config.LoadFailures
+	EntitiesExpired  = config.EntitiesExpired
+	PurgeSteps       = config.PurgeSteps
+	PurgeFailures    = config.PurgeFailures
+	IdleLanesRemoved = config.IdleLanesRemoved
+	RepliesDeferred  = config.RepliesDeferred
+	RepliesCompleted = config.RepliesCompleted
+	SagasStarted     = config.SagasStarted
+	SagasEnded       = config.SagasEnded
+	ReplyAge         = config.ReplyAge
+	TimersFired      = config.TimersFired
+	TimersSkipped    = config.TimersSkipped
+	TimersFailed     = config.TimersFailed
+	TimersRefused    = config.TimersRefused
+	TimersParked     = config.TimersParked
+	TimersRejected   = config.TimersRejected
+	TimerLateness    = config.TimerLateness
 )
 
 // These labels of the RepliesCompleted metric say what ended a deferred reply.

@@ -16,7 +16,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/base/trace"
+	"writ/base/observe"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -239,17 +239,17 @@ func TestSlowEntityAnswersInParts(t *testing.T) {
 
 // sendTracer counts spans of sends.
 type sendTracer struct {
-	trace.Tracer
+	observe.Tracer
 	open, good, bad atomic.Int64
 }
 
 type sendSpan struct {
-	trace.Span
+	observe.Span
 	of *sendTracer
 }
 
-func (s *sendTracer) Follow(_ string, step trace.Step, _ ...slog.Attr) trace.Span {
-	if step != trace.Send {
+func (s *sendTracer) Follow(_ string, step observe.SpanName, _ ...slog.Attr) observe.Span {
+	if step != observe.SendSpan {
 		return nil
 	}
 	s.open.Add(1)

@@ -9,7 +9,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/base/timerrole"
+	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
@@ -34,7 +34,7 @@ func (empty) ScanOutbox(string, string, int, func(_, _ entity.Ref)) (string, err
 
 func (empty) Applied(entity.Ref, entity.Ref) (*recordv1.Applied, error) { return nil, nil }
 
-func (empty) DueTimers(timerrole.Position, int64, int) ([]timerrole.Due, int64, error) {
+func (empty) DueTimers(record.Position, int64, int) ([]record.DueTimer, int64, error) {
 	return nil, 0, nil
 }
 

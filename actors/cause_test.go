@@ -11,7 +11,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/base/wait"
+	"writ/base/testutil"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -103,7 +103,7 @@ func TestTimersAfterARestore(t *testing.T) {
 	})
 	w.must(payer, "1", &text{Value: "past"})
 	before := asked.Load()
-	wait.Until(t, "the shard has looked at its timers again", func() bool { return asked.Load() > before+1 || w.lane(payer, outlet) != nil })
+	testutil.WaitUntil(t, "the shard has looked at its timers again", func() bool { return asked.Load() > before+1 || w.lane(payer, outlet) != nil })
 	w.must(payer, "2", &text{Value: "nothing"}) // commits behind a firing that is on its way
 	if lane := w.lane(payer, outlet); lane != nil {
 		t.Fatalf("a held timer has fired: %v", lane)

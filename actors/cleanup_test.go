@@ -16,8 +16,8 @@ import (
 	"writ/actors/entity"
 	"writ/base/format"
 	"writ/base/format/former"
+	"writ/base/record"
 	"writ/base/task"
-	"writ/base/timerrole"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -58,7 +58,7 @@ func (s slowStore) Entity(of entity.Ref) (*recordv1.EntityRecord, error) {
 	return s.Store.Entity(of)
 }
 
-func (s slowStore) DueTimers(after timerrole.Position, until int64, limit int) ([]timerrole.Due, int64, error) {
+func (s slowStore) DueTimers(after record.Position, until int64, limit int) ([]record.DueTimer, int64, error) {
 	due, next, err := s.Store.DueTimers(after, until, limit)
 	s.u.indexed.Add(int64(len(due)))
 	return due, next, err

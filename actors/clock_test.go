@@ -12,7 +12,7 @@ import (
 	"writ/actors"
 	"writ/actors/entity"
 	"writ/base/protoref"
-	"writ/base/timerrole"
+	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding/shardmap"
@@ -214,7 +214,7 @@ func (sealedStore) ScanOutbox(string, string, int, func(_, _ entity.Ref)) (strin
 	return "", shardmap.ErrSealed(0)
 }
 
-func (sealedStore) DueTimers(timerrole.Position, int64, int) ([]timerrole.Due, int64, error) {
+func (sealedStore) DueTimers(record.Position, int64, int) ([]record.DueTimer, int64, error) {
 	return nil, 0, shardmap.ErrSealed(0)
 }
 

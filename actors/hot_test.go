@@ -14,7 +14,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/base/wait"
+	"writ/base/testutil"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -139,7 +139,7 @@ func (l *hotLoad) send(key string) {
 // counts. It needs a calm machine: "make timing" runs it. That others wait for nothing is
 // seen in virtual time, by the test of this name in test/sim.
 func TestHotEntity(t *testing.T) {
-	if !wait.Timed() {
+	if !testutil.Timed() {
 		t.Skip("it measures, on a calm machine: make timing")
 	}
 	const command, turns, turn, most = 2 * time.Millisecond, 120, time.Second, 2.0 // two minutes of the load

@@ -10,7 +10,7 @@ import (
 	"writ/actors"
 	"writ/actors/apps/journal"
 	"writ/actors/entity"
-	"writ/base/wait"
+	"writ/base/testutil"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/readmodel"
@@ -32,7 +32,7 @@ func TestStalledReadModelLeavesRoomForCommands(t *testing.T) {
 		w.must(diary, fmt.Sprint(i), &num{Value: 1})
 	}
 	w.transport.set(nil)
-	wait.For(t, func(ctx context.Context) (bool, error) {
+	testutil.WaitFor(t, func(ctx context.Context) (bool, error) {
 		if _, err := w.rt.Maintain(ctx, 0, diary, &journalv1.Maintenance{Kind: "digest", Revision: 1}); err != nil {
 			return false, err
 		}

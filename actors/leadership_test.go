@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/base/fakeleader"
+	"writ/base/testutil"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -72,7 +72,7 @@ func (l *log) newLeadership() *leadership {
 	l.mu.Unlock()
 	le := &leadership{log: l, more: make(chan struct{}, 1), quit: make(chan struct{})}
 	l.t.Cleanup(le.stop)
-	le.Leadership = fakeleader.New(term, l.store.Meta().GetLogTime(), func() { le.wake(); l.poke() })
+	le.Leadership = testutil.NewLeadership(term, l.store.Meta().GetLogTime(), func() { le.wake(); l.poke() })
 	start := &recordv1.Record{Epoch: 1, Body: &recordv1.Record_TermStart{TermStart: &recordv1.TermStart{Node: "n1"}}}
 	if err := l.apply(term, le.LogTime(), start)[0]; err != nil {
 		l.t.Errorf("term start: %v", err)
@@ -84,7 +84,7 @@ func (l *log) newLeadership() *leadership {
 // leadership applies what is proposed, entry by entry, from one goroutine. A test can
 // hold it, fail records, and end it.
 type leadership struct {
-	*fakeleader.Leadership
+	*testutil.Leadership
 	log  *log
 	more chan struct{}
 	quit chan struct{}
@@ -178,7 +178,7 @@ func (l *leadership) run() {
 	}
 }
 
-func (l *leadership) commit(batch []fakeleader.Proposal, over error, commitResult func(*recordv1.Record) (error, bool)) {
+func (l *leadership) commit(batch []testutil.Proposal, over error, commitResult func(*recordv1.Record) (error, bool)) {
 	if over != nil {
 		for _, p := range batch {
 			p.Done(over)

@@ -13,7 +13,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/base/wait"
+	"writ/base/testutil"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -118,7 +118,7 @@ func (p *poisoned) drain(n int, bad bool) time.Duration {
 // In "make timing" it measures the work as well, on a quiet machine: runs come in pairs,
 // without and with the bad lanes, and the median pair counts.
 func TestPoisonCostsOthersNothing(t *testing.T) {
-	if wait.Timed() {
+	if testutil.Timed() {
 		const n, pairs = 100_000, 7
 		newPoisoned(t).drain(n, true) // the first run of all is slower
 		var ratios []float64

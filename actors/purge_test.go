@@ -15,7 +15,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/sink"
 	"writ/base/protoref"
-	"writ/base/timerrole"
+	"writ/base/record"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -382,7 +382,7 @@ func TestSinkEntityStaysDueAfterItsLastMark(t *testing.T) {
 type vanishingClaim struct{ actors.Store }
 
 func (s vanishingClaim) TimersNamed(of entity.Ref, prefix string, length int) ([]string, error) {
-	if prefix == timerrole.ClaimPrefix {
+	if prefix == record.ClaimPrefix {
 		return []string{prefix}, nil
 	}
 	return s.Store.TimersNamed(of, prefix, length)

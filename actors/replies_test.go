@@ -15,7 +15,7 @@ import (
 	"writ/actors"
 	"writ/actors/entity"
 	"writ/base/protoref"
-	"writ/base/wait"
+	"writ/base/testutil"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
@@ -107,7 +107,7 @@ func (w *world) attached(s submitted) <-chan result {
 
 func (w *world) awaitWaits(n int64) {
 	w.t.Helper()
-	wait.Until(w.t, fmt.Sprint(n, " calls wait"), func() bool { return w.rt.ReplyWaits() == n })
+	testutil.WaitUntil(w.t, fmt.Sprint(n, " calls wait"), func() bool { return w.rt.ReplyWaits() == n })
 }
 
 func (w *world) keyState(key string, cancel bool) (*writv1.OutcomeResponse, error) {
@@ -237,7 +237,7 @@ func TestReplyWhileItsCommitsAreInFlight(t *testing.T) {
 	all := w.later(asking("a", "all"))
 	w.held(0, 2)
 	late := w.later(asking("k", "wait"))
-	wait.Until(t, "the retry is taken", func() bool { return w.rt.ReplyWaits() == 2 || w.leaderships[0].waiting() > 2 })
+	testutil.WaitUntil(t, "the retry is taken", func() bool { return w.rt.ReplyWaits() == 2 || w.leaderships[0].waiting() > 2 })
 	if len(first)+len(early)+len(late) > 0 || w.leaderships[0].waiting() != 2 {
 		t.Fatal("a caller is answered before the commit, or the command is executed again")
 	}

@@ -14,7 +14,7 @@ import (
 	"writ/actors/internal/activation"
 	"writ/actors/internal/actorsystem"
 	"writ/actors/internal/admission"
-	"writ/actors/internal/ports"
+	"writ/actors/internal/config"
 	"writ/actors/internal/purge"
 	"writ/actors/internal/relay"
 	"writ/actors/internal/timerqueue"
@@ -269,7 +269,7 @@ func (r *Runtime) tell(number uint32, message any) bool {
 }
 
 // storeOf returns the store of a hosted shard, or nil if the shard is not hosted.
-func (r *Runtime) storeOf(number uint32) ports.Store {
+func (r *Runtime) storeOf(number uint32) config.Store {
 	if s := r.shard(number); s != nil {
 		return s.Store
 	}

@@ -13,7 +13,7 @@ import (
 	"writ/actors/sink"
 	"writ/base/entityext"
 	"writ/base/protoref"
-	"writ/base/timerrole"
+	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -234,7 +234,7 @@ func TestOpenSagaIsProtected(t *testing.T) {
 		timer, name := w.sagas()[0], protoref.Of(theFlow)
 		id := timer.GetSaga().GetId()
 		wantReason(w.t, w.rt.ChangeTimer(w.t.Context(), 0, &nodev1.ChangeTimerRequest{
-			Entity: name, Name: timerrole.OpenSagaPrefix + id, Set: timer.GetSet(), Action: nodev1.ChangeTimerRequest_CANCEL,
+			Entity: name, Name: record.OpenSagaPrefix + id, Set: timer.GetSet(), Action: nodev1.ChangeTimerRequest_CANCEL,
 		}), entity.Invalid)
 		cancel := &nodev1.ChangeSagaRequest{Entity: name, Saga: id, Action: nodev1.ChangeSagaRequest_CANCEL, Revision: timer.GetSet() - 1}
 		wantReason(w.t, w.rt.ChangeSaga(w.t.Context(), 0, cancel), entity.Invalid)
@@ -375,7 +375,7 @@ func TestSagaFromAClockThatWasAhead(t *testing.T) {
 		w.jump.Store(nil)
 		timer := w.sagas()[0]
 		noError(w.t, w.rt.ChangeTimer(w.t.Context(), 0, &nodev1.ChangeTimerRequest{
-			Entity: protoref.Of(theFlow), Name: timerrole.OpenSagaPrefix + timer.GetSaga().GetId(), Set: timer.GetSet(), Action: nodev1.ChangeTimerRequest_RESET,
+			Entity: protoref.Of(theFlow), Name: record.OpenSagaPrefix + timer.GetSaga().GetId(), Set: timer.GetSet(), Action: nodev1.ChangeTimerRequest_RESET,
 		}))
 		w.pass(flowDeadline)
 		w.want("a wait", entity.WaitTimeout, "+a -a")

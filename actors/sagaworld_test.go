@@ -22,9 +22,9 @@ import (
 	"writ/actors/sink"
 	"writ/base/entityext"
 	"writ/base/format"
-	"writ/base/lineage"
+	"writ/base/metastate"
 	"writ/base/protoref"
-	"writ/base/unwanted"
+	"writ/base/workerproto"
 	"writ/connectors"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -109,7 +109,7 @@ func inSagaWorld(t *testing.T, direct bool, test func(w *sagaWorld), settings ..
 				}
 				return nil
 			}
-			c.Restore = func() *nodev1.Restore { return lineage.Latest(w.meta.Load()) }
+			c.Restore = func() *nodev1.Restore { return metastate.LatestRestore(w.meta.Load()) }
 		}})
 		w.define(`{"tenants": ["t"], "vendor": {}}`)
 		test(w)
@@ -503,7 +503,7 @@ func (v sagaVendor) Send(ctx context.Context, events []connectors.Event) []conne
 		result.Answer.Body = fmt.Appendf(nil, `{"text":%q}`, strings.Repeat("x", size-len(`{"text":""}`)))
 	case "stops":
 		select {
-		case <-unwanted.Notice(ctx):
+		case <-workerproto.UnwantedNotice(ctx):
 			return []connectors.Result{{Outcome: connectors.Unknown, LaneOnly: true}}
 		case <-ctx.Done():
 		}
@@ -579,7 +579,7 @@ func (w *sagaWorld) sagas() (timers []*recordv1.Timer) {
 // wantStatus takes the state, the step and the problem.
 func (w *sagaWorld) wantStatus(want string) {
 	w.t.Helper()
-	s := saga.StatusOf(w.sagas()[0], lineage.Latest(w.meta.Load()), func(kind, id string) *recordv1.Lane { return w.lane(theFlow, ref(kind, id)) })
+	s := saga.StatusOf(w.sagas()[0], metastate.LatestRestore(w.meta.Load()), func(kind, id string) *recordv1.Lane { return w.lane(theFlow, ref(kind, id)) })
 	if got := strings.TrimSpace(s.State + " " + s.Step + " " + s.Problem); got != want {
 		w.t.Fatalf("the saga is %+v, want %s", s, want)
 	}

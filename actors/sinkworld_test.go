@@ -19,7 +19,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/sink"
 	"writ/base/format"
-	"writ/base/storedtext"
+	"writ/base/record"
 	"writ/connectors"
 	"writ/connectors/httpcall"
 	"writ/connectors/webhook"
@@ -189,8 +189,8 @@ func (w *sinkWorld) wantParked(from entity.Ref, reason string) {
 	// Formats before 7 store only the text, which must say the same as the code.
 	coded := w.lane(from, outlet)
 	text := &recordv1.Lane{Status: coded.GetStatus(), Reason: coded.GetReason()}
-	if coded.GetParkCode() == recordv1.Park_CODE_UNSPECIFIED || storedtext.ParkedAsUnknown(coded) != storedtext.ParkedAsUnknown(text) ||
-		storedtext.AwaitsDefinition(outlet.Kind, coded) != storedtext.AwaitsDefinition(outlet.Kind, text) {
+	if coded.GetParkCode() == recordv1.Park_CODE_UNSPECIFIED || record.ParkedAsUnknown(coded) != record.ParkedAsUnknown(text) ||
+		record.AwaitsDefinition(outlet.Kind, coded) != record.AwaitsDefinition(outlet.Kind, text) {
 		w.t.Fatalf("the code of the lane {%v} does not fit its reason", coded)
 	}
 }

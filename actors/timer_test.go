@@ -17,7 +17,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/base/timerrole"
+	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
@@ -491,7 +491,7 @@ type countingStore struct {
 	looks *atomic.Int64
 }
 
-func (s countingStore) DueTimers(behind timerrole.Position, until int64, limit int) ([]timerrole.Due, int64, error) {
+func (s countingStore) DueTimers(behind record.Position, until int64, limit int) ([]record.DueTimer, int64, error) {
 	s.looks.Add(1)
 	return s.Store.DueTimers(behind, until, limit)
 }

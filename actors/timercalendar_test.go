@@ -7,7 +7,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/base/wait"
+	"writ/base/testutil"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -83,7 +83,7 @@ func TestClockJumpShortensNoFirstDelay(t *testing.T) {
 			w.must(a, "1", &text{})
 			jump.Store(int64(day))
 			var timer *recordv1.Timer
-			wait.Until(t, "a new due time", func() bool {
+			testutil.WaitUntil(t, "a new due time", func() bool {
 				timer, _ = w.stores[0].Timer(a, "t")
 				return timer.GetDue() > clock().UnixNano()
 			})

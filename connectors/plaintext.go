@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"net/url"
 
-	"writ/base/plaintext"
+	"writ/base/credential"
 )
 
 // CredentialSender is an optional interface for a [Connector] or a [Reader] that sends credentials. A definition whose
@@ -35,7 +35,7 @@ func (p *Plaintext) RefusesExposure() bool { return p.refuses }
 // CheckHost returns an error if credentials must not be sent to a host without verified TLS. The advice says how to
 // turn that on.
 func (p *Plaintext) CheckHost(host, advice string) error {
-	if p.Insecure || plaintext.IsLoopback(host) {
+	if p.Insecure || credential.IsLoopback(host) {
 		return nil
 	}
 	return fmt.Errorf(`its credentials travel beyond loopback without verified TLS: %s, or add "insecure": true to the connector's settings if something else protects the connection`, advice)

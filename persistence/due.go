@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"writ/actors/entity"
-	"writ/base/timerrole"
+	"writ/base/record"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/shardfile"
 )
@@ -18,18 +18,18 @@ const maxDueLocked = 1024
 // DueTimers returns up to limit entries of the index of timers that follow a position, and are due by the given time.
 // It reads no timer, and includes those that wait to be removed after a deletion. If no further entry is due, it also
 // returns the time of the next one, or 0 if there is none.
-func (s *Store) DueTimers(after timerrole.Position, until int64, limit int) (due []timerrole.Due, next int64, err error) {
+func (s *Store) DueTimers(after record.Position, until int64, limit int) (due []record.DueTimer, next int64, err error) {
 	return s.readDue(codec.TimersBucket, after, until, limit)
 }
 
 // DueFinished is like DueTimers, for the timelines and claims that are stored apart.
-func (s *Store) DueFinished(after timerrole.Position, until int64, limit int) (due []timerrole.Due, next int64, err error) {
+func (s *Store) DueFinished(after record.Position, until int64, limit int) (due []record.DueTimer, next int64, err error) {
 	return s.readDue(codec.FinishedBucket, after, until, limit)
 }
 
 // DueTimersOf returns the entries of DueTimers for a tenant and a kind, either of which may be "" for all. It seeks to their
 // timers instead of scanning the index, and reports false if it would have to visit more than limit keys.
-func (s *Store) DueTimersOf(tenant, kind string, limit int) (due []timerrole.Due, complete bool, err error) {
+func (s *Store) DueTimersOf(tenant, kind string, limit int) (due []record.DueTimer, complete bool, err error) {
 	prefix := ""
 	if tenant != "" {
 		prefix = string(codec.AppendPart(nil, tenant))
@@ -56,11 +56,11 @@ func (s *Store) DueTimersOf(tenant, kind string, limit int) (due []timerrole.Due
 		complete = !more
 		return nil
 	}, codec.TimersBucket)
-	slices.SortFunc(due, func(a, b timerrole.Due) int { return a.Compare(b.Position) })
+	slices.SortFunc(due, func(a, b record.DueTimer) int { return a.Compare(b.Position) })
 	return due, complete, err
 }
 
-func (s *Store) readDue(b codec.Bucket, after timerrole.Position, until int64, limit int) (due []timerrole.Due, next int64, err error) {
+func (s *Store) readDue(b codec.Bucket, after record.Position, until int64, limit int) (due []record.DueTimer, next int64, err error) {
 	read := s.read
 	if limit > maxDueLocked {
 		read = func(access func(*shardfile.View) error) error { return s.readDetached(nil, access, b) }
@@ -86,7 +86,7 @@ func (s *Store) readDue(b codec.Bucket, after timerrole.Position, until int64, l
 	return due, next, err
 }
 
-func parseDue(b codec.Bucket, key string, value []byte) (d timerrole.Due, err error) {
+func parseDue(b codec.Bucket, key string, value []byte) (d record.DueTimer, err error) {
 	d.At = int64(codec.ReadNumber(key[1:]))
 	d.Key = key[1+codec.NumberSize:]
 	var rest string
@@ -111,10 +111,10 @@ func (s *Store) HasFinished() bool {
 // Timelines returns when one of an entity's timelines that are stored apart is due, or 0 if it has none. It also returns
 // a log time after which none was removed.
 func (s *Store) Timelines(ref entity.Ref) (due, removedAt int64, err error) {
-	name := binary.AppendUvarint(codec.AppendRef(nil, ref), uint64(len(timerrole.EndedSagaPrefix)+timerrole.SagaIDLength))
+	name := binary.AppendUvarint(codec.AppendRef(nil, ref), uint64(len(record.EndedSagaPrefix)+record.SagaIDLength))
 	err = s.read(func(v *shardfile.View) error {
 		due = 0
-		if c := v.Cursor(codec.FinishedBucket, string(name)+timerrole.EndedSagaPrefix); c.First() {
+		if c := v.Cursor(codec.FinishedBucket, string(name)+record.EndedSagaPrefix); c.First() {
 			due = codec.NextOf(c.Value())
 		}
 		removedAt = int64(max(v.PurgeNumber(codec.PurgeIdleSince+codec.StateKey(ref)), v.PurgeNumber(codec.PurgeKindIdleSince+ref.Kind)))

@@ -10,7 +10,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/format/former"
-	"writ/base/timerrole"
+	"writ/base/record"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -19,14 +19,14 @@ import (
 func finished(t *testing.T, prefix string, id int, due int64, content []byte) *recordv1.Mutation {
 	t.Helper()
 	timer := &recordv1.Timer{Due: due, Next: due, Claim: &recordv1.KeyClaim{Saga: "s"}}
-	if prefix == timerrole.EndedSagaPrefix {
+	if prefix == record.EndedSagaPrefix {
 		timer = &recordv1.Timer{Due: due, Next: due, Saga: &recordv1.Saga{State: recordv1.Saga_COMPLETED, Key: content}}
 	}
 	return &recordv1.Mutation{Bucket: recordv1.Bucket_TIMERS, Subkey: fmt.Appendf(nil, "%s%020d", prefix, id), Value: timerPayload(t, timer)}
 }
 
 // removalOf returns the record that removes the next finished work, and that work.
-func (s *shard) removalOf(after timerrole.Position, until int64, expiring bool) (*recordv1.Record, []timerrole.Due) {
+func (s *shard) removalOf(after record.Position, until int64, expiring bool) (*recordv1.Record, []record.DueTimer) {
 	list, _, err := s.DueFinished(after, until, 256)
 	noError(s.tb, err)
 	step := &recordv1.Purge{Step: recordv1.Purge_REMOVE_FINISHED}
@@ -45,7 +45,7 @@ func TestDiskOperationsPerRemoval(t *testing.T) {
 		id := o.uuid()
 		r := o.command(id)
 		c := r.GetCommit()
-		c.Mutations = append(c.Mutations, finished(t, timerrole.EndedSagaPrefix, i, int64(1+i), o.bytes(300)))
+		c.Mutations = append(c.Mutations, finished(t, record.EndedSagaPrefix, i, int64(1+i), o.bytes(300)))
 		o.emit(c, ref("all"))
 		o.mark(c, ref("source"))
 		o.must(r, o.confirm(ref(id), ref("all"), 1))
@@ -72,11 +72,11 @@ func TestDiskOperationsPerRemoval(t *testing.T) {
 	}{
 		{"a search for open work", 0, func() {
 			due(t, o.Store, math.MaxInt64, 100)
-			_, err := o.TimersWhere(entity.Ref{}, "", 1, timerrole.Role.HoldsWork, nil)
+			_, err := o.TimersWhere(entity.Ref{}, "", 1, record.TimerRole.HoldsWork, nil)
 			noError(t, err)
 		}},
 		{"timelines", 0.04, func() {
-			for after := (timerrole.Position{}); o.HasFinished(); {
+			for after := (record.Position{}); o.HasFinished(); {
 				r, list := o.removalOf(after, stored, true)
 				o.must(r)
 				after = list[len(list)-1].Position
@@ -128,9 +128,9 @@ func TestFinishedWorkAgreesWithAMap(t *testing.T) {
 			if i == 100 {
 				d.format = newest
 			}
-			removal, list := d.removalOf(timerrole.Position{}, 3, i%20 == 0)
+			removal, list := d.removalOf(record.Position{}, 3, i%20 == 0)
 			id, at := fmt.Sprint(d.random.IntN(6)), 1+d.random.Int64N(6)
-			m := finished(t, []string{timerrole.EndedSagaPrefix, timerrole.ClaimPrefix}[d.random.IntN(2)], d.random.IntN(3), at, d.bytes(1<<d.random.IntN(16)))
+			m := finished(t, []string{record.EndedSagaPrefix, record.ClaimPrefix}[d.random.IntN(2)], d.random.IntN(3), at, d.bytes(1<<d.random.IntN(16)))
 			r, c := d.commit(ref(id))
 			c.Mutations = append(c.Mutations, m)
 			want[id+" "+string(m.Subkey)] = at
@@ -140,13 +140,13 @@ func TestFinishedWorkAgreesWithAMap(t *testing.T) {
 				delete(want, id+" "+string(m.Subkey))
 			case 1:
 				c.Tombstone = true
-				maps.DeleteFunc(want, func(name string, _ int64) bool { return strings.HasPrefix(name, id+" "+timerrole.EndedSagaPrefix) })
+				maps.DeleteFunc(want, func(name string, _ int64) bool { return strings.HasPrefix(name, id+" "+record.EndedSagaPrefix) })
 			}
 			d.must(r)
 			if len(list) > 0 && i%5 == 0 {
 				d.must(removal, removal)
 				maps.DeleteFunc(want, func(name string, at int64) bool {
-					return slices.ContainsFunc(list, func(e timerrole.Due) bool { return e.Entity.ID+" "+e.Name == name && e.At == at })
+					return slices.ContainsFunc(list, func(e record.DueTimer) bool { return e.Entity.ID+" "+e.Name == name && e.At == at })
 				})
 			}
 			if i%40 == 39 {
@@ -172,9 +172,9 @@ func TestClaimDelaysThePurgeWhichLeavesNothing(t *testing.T) {
 	s.sweep()
 	r, c := s.commit(gone)
 	for i := range 1200 { // more than a deletion removes at once
-		c.Mutations = append(c.Mutations, finished(t, timerrole.EndedSagaPrefix, i, 1, nil))
+		c.Mutations = append(c.Mutations, finished(t, record.EndedSagaPrefix, i, 1, nil))
 	}
-	c.Mutations = append(c.Mutations, finished(t, timerrole.ClaimPrefix, 0, 2, nil))
+	c.Mutations = append(c.Mutations, finished(t, record.ClaimPrefix, 0, 2, nil))
 	deletion, c := s.commit(gone)
 	c.Tombstone = true
 	s.must(r, deletion)
@@ -182,7 +182,7 @@ func TestClaimDelaysThePurgeWhichLeavesNothing(t *testing.T) {
 		t.Errorf("%d timers are listed after the deletion, want the claim", len(left))
 	}
 	for _, now := range []int64{1, 2} {
-		removal, _ := s.removalOf(timerrole.Position{}, now, true)
+		removal, _ := s.removalOf(record.Position{}, now, true)
 		s.must(removal, s.purgeStep(&recordv1.Purge{Step: recordv1.Purge_REMOVE_ENTRIES, Entity: refOf(gone)}),
 			s.purgeStep(&recordv1.Purge{Step: recordv1.Purge_REMOVE_ENTITY, Entity: refOf(gone), Number: c.GetBaseVersion() + 1}))
 		if purged := audit(t, s.Store).Purged; purged != uint64(now-1) {
@@ -200,9 +200,9 @@ func TestRemovalOfATimelineIsRememberedAcrossASplit(t *testing.T) {
 		s, owner := newIdleShard(t), inHalf(1, "owner")
 		s.format = newest
 		r, c := s.commit(owner)
-		c.Mutations = append(c.Mutations, finished(t, timerrole.EndedSagaPrefix, 0, 1, nil))
+		c.Mutations = append(c.Mutations, finished(t, record.EndedSagaPrefix, 0, 1, nil))
 		s.must(r)
-		removal, _ := s.removalOf(timerrole.Position{}, 1, expiring)
+		removal, _ := s.removalOf(record.Position{}, 1, expiring)
 		s.must(removal)
 		if due, at, err := halve(t, s.Store)[1].Timelines(owner); due != 0 || at != s.logTime {
 			t.Errorf("expiring: %t: a timeline is due at %d, and the last was removed at %d: %v", expiring, due, at, err)

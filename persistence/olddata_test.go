@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/test/helpers/virtual"
@@ -562,5 +562,5 @@ func TestReclaimMergesALittleObsoleteData(t *testing.T) {
 		t.Fatalf("there are %d runs before the call", runs)
 	}
 	o.Reclaim()
-	wait.Until(t, "the merge", func() bool { return o.StateRuns() == 1 })
+	testutil.WaitUntil(t, "the merge", func() bool { return o.StateRuns() == 1 })
 }

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"writ/base/durable"
 	"writ/base/fault"
 	"writ/base/system"
 	"writ/persistence/internal/shardfile"
@@ -126,7 +125,7 @@ func (f *flusher) swap(file *shardfile.File, renamed func(), adopt func(*shardfi
 		return errors.Join(err, file.Close())
 	}
 	renamed()
-	err := durable.SyncDir(filepath.Dir(f.cfg.Path))
+	err := system.SyncDir(filepath.Dir(f.cfg.Path))
 	f.mu.Lock()
 	adopt(file)
 	f.notify()
@@ -162,7 +161,7 @@ func (f *flusher) swapClosed(file *shardfile.File, renamed func(), adopt func(*s
 		return refused
 	default:
 		adopt(opened.File)
-		err = durable.SyncDir(filepath.Dir(f.cfg.Path))
+		err = system.SyncDir(filepath.Dir(f.cfg.Path))
 	}
 	if err != nil {
 		f.fail(errors.Join(refused, err))

@@ -16,7 +16,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/format/former"
-	"writ/internal/tools/suite"
+	"writ/base/testutil"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
@@ -96,9 +96,9 @@ func richLog(t *testing.T, seed uint64, entries, older int) log {
 // later records as the parent would have.
 func TestHalvingLaw(t *testing.T) {
 	t.Parallel()
-	seeds := suite.Seeds(6)
+	seeds := testutil.Seeds(6)
 	if os.Getenv("WRIT_LONG") != "" {
-		seeds = suite.InTurn(t, suite.Seeds(60))
+		seeds = testutil.InTurn(t, testutil.Seeds(60))
 	}
 	for _, seed := range seeds {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {

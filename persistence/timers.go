@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/base/timerrole"
+	"writ/base/record"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
@@ -34,7 +34,7 @@ func (s *Store) Timer(ref entity.Ref, name string) (*recordv1.Timer, error) {
 			return nil
 		}
 		found := v.Get(codec.TimersBucket, key)
-		if !found.Exists() && timerrole.Of(name, nil).Finished() {
+		if !found.Exists() && record.RoleOf(name, nil).Finished() {
 			found = v.Get(codec.FinishedBucket, key)
 		}
 		return proto.Unmarshal(found.Value, p)
@@ -94,7 +94,7 @@ const (
 // nil. It touches the bucket of finished work only if that is wanted.
 // It may yield fewer than limit timers. It returns the position after which to continue, or "" at the end.
 func (s *Store) TimersWhere(
-	of entity.Ref, after string, limit int, wanted func(timerrole.Role) bool,
+	of entity.Ref, after string, limit int, wanted func(record.TimerRole) bool,
 	yield func(position string, ref entity.Ref, name string, t *recordv1.Timer),
 ) (next string, err error) {
 	prefix, from := "", codec.PrefixEnd(codec.TimerDuePrefix) // skip the index of due times, which sorts first
@@ -106,7 +106,7 @@ func (s *Store) TimersWhere(
 		from = after + "\x00"
 	}
 	buckets := []codec.Bucket{codec.TimersBucket, codec.PurgeBucket}
-	withFinished := wanted == nil || wanted(timerrole.EndedSaga) || wanted(timerrole.KeyClaim)
+	withFinished := wanted == nil || wanted(record.EndedSaga) || wanted(record.KeyClaim)
 	if withFinished {
 		buckets = append(buckets, codec.FinishedBucket)
 	}
@@ -179,7 +179,7 @@ func (s *Store) TimersNamed(ref entity.Ref, prefix string, length int) (names []
 	name := binary.AppendUvarint(codec.AppendRef(nil, ref), uint64(length))
 	err = s.read(func(v *shardfile.View) error {
 		names = nil
-		c := v.Timers(string(name)+prefix, prefix == timerrole.ClaimPrefix || prefix == timerrole.EndedSagaPrefix)
+		c := v.Timers(string(name)+prefix, prefix == record.ClaimPrefix || prefix == record.EndedSagaPrefix)
 		for ok := c.Seek(""); ok; ok = c.Next() {
 			names = append(names, c.Key()[len(name):])
 		}

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/base/timerrole"
+	"writ/base/record"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -26,7 +26,7 @@ func timerPayload(t *testing.T, timer *recordv1.Timer) *recordv1.Payload {
 // due lists the index of times, page by page.
 func due(t *testing.T, s *persistence.Store, until int64, page int) (names []string, next int64) {
 	t.Helper()
-	var position timerrole.Position
+	var position record.Position
 	for {
 		list, next, err := s.DueTimers(position, until, page)
 		noError(t, err)

@@ -3,7 +3,7 @@ package client
 import (
 	"time"
 
-	"writ/base/retrybudget"
+	"writ/base/rpc"
 )
 
 // failoverPeriod is how long after its first failure a call retries without a token, unless a node says that
@@ -12,7 +12,7 @@ const failoverPeriod = 5 * time.Second
 
 // callBudget decides which retries of one call need a token from the client's retry budget.
 type callBudget struct {
-	shared       *retrybudget.Budget
+	shared       *rpc.RetryBudget
 	failingSince time.Time
 	needsToken   bool
 }

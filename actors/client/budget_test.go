@@ -11,7 +11,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/retrybudget"
+	"writ/base/rpc"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -56,7 +56,7 @@ func TestRetriesStayWithinTheBudgetAndThenDrain(t *testing.T) {
 				return ""
 			})
 			must(t, errors.Join(submitCrowd(t, c, "k")...))
-			limit := crowd*(2+freeRetries) + retrybudget.Burst + retrybudget.PerSecond*int(outage.Seconds())
+			limit := crowd*(2+freeRetries) + rpc.RetryBurst + rpc.RetriesPerSecond*int(outage.Seconds())
 			if node.count() > limit {
 				t.Errorf("%s: %d attempts, want at most %d", reason, node.count(), limit)
 			}

@@ -19,10 +19,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
-	"writ/base/bearer"
-	"writ/base/header"
-	"writ/base/mux"
-	"writ/base/retrybudget"
+	"writ/base/credential"
+	"writ/base/rpc"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding"
 )
@@ -33,8 +31,8 @@ type Client struct {
 	nodes nodes
 	next  atomic.Uint64
 	// retries limits the retries of calls that have not been executed, and outcomes those of commands that may have been.
-	retries, outcomes retrybudget.Budget
-	large             mux.LargeReads
+	retries, outcomes rpc.RetryBudget
+	large             rpc.LargeReads
 	// ownTenant is the latest that a node has named for a call that named none.
 	ownTenant atomic.Pointer[string]
 }
@@ -46,7 +44,7 @@ func New(cfg Config) (*Client, error) {
 	}
 	c := &Client{cfg: cfg.withDefaults()}
 	var err error
-	if c.nodes.tokens, err = bearer.New(cfg.Token, cfg.TokenFile, cfg.GetToken, slog.Default()); err != nil {
+	if c.nodes.tokens, err = credential.NewToken(cfg.Token, cfg.TokenFile, cfg.GetToken, slog.Default()); err != nil {
 		return nil, fmt.Errorf("client: the token: %w", err)
 	}
 	if err := c.nodes.open(c.cfg); err != nil {
@@ -100,7 +98,7 @@ func (c *Client) pick(at uint64) (node *endpoint, next uint64) {
 
 func (c *Config) authorize(ctx context.Context, token string) context.Context {
 	if tenant := c.tenant(ctx); tenant != nil {
-		ctx = metadata.AppendToOutgoingContext(ctx, header.Tenant, url.PathEscape(*tenant))
+		ctx = metadata.AppendToOutgoingContext(ctx, rpc.TenantHeader, url.PathEscape(*tenant))
 	}
 	if token == "" {
 		return ctx

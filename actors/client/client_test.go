@@ -20,7 +20,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	accountv1 "writ/proto/writ/account/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -487,5 +487,5 @@ func TestOutOfTime(t *testing.T) {
 }
 
 func entityStatus(text string) error {
-	return grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "%s", text))
+	return rpc.ToStatus(entity.Errorf(entity.NotExecuted, "%s", text))
 }

@@ -13,7 +13,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"writ/base/plaintext"
+	"writ/base/credential"
 )
 
 // DefaultCallTimeout limits the duration of a call, including its retries, if the call's context has no
@@ -112,7 +112,7 @@ func (c Config) Validate() error {
 		}
 	}
 	if len(errs) == 0 && !c.Insecure && (c.Token != "" || c.TokenFile != "" || c.GetToken != nil) {
-		errs = append(errs, plaintext.CheckToken(c.Addresses, c.TLS, c.GetTLS, "set Config.TLS, or Config.Insecure if something else protects the connection"))
+		errs = append(errs, credential.CheckTransport(c.Addresses, c.TLS, c.GetTLS, "set Config.TLS, or Config.Insecure if something else protects the connection"))
 	}
 	if c.CallTimeout < 0 || c.AttemptTimeout < 0 || c.MessageMax < 0 {
 		errs = append(errs, errors.New("timeouts and sizes must not be negative"))

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/keepalive"
 
-	"writ/base/dial"
+	"writ/base/rpc"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -41,7 +41,7 @@ const (
 type endpoint struct {
 	address string
 	conn    *grpc.ClientConn
-	monitor *dial.Monitor
+	monitor *rpc.DialMonitor
 	service writv1.EntityServiceClient
 	// Reads have their own stream, so that large or waiting reads delay no command.
 	commands sharedStream[*writv1.SubmitRequest, *writv1.SubmitResponse]
@@ -61,8 +61,8 @@ type endpoint struct {
 }
 
 // newEndpoint creates a connection to one node. It dials with connect, unless Config.Dial is set.
-func newEndpoint(address string, connect dial.Func, cfg Config, fence *epochFence) (*endpoint, error) {
-	monitor, patience := dial.NewMonitor(address), &dial.Patience{Wait: connectWait}
+func newEndpoint(address string, connect rpc.DialFunc, cfg Config, fence *epochFence) (*endpoint, error) {
+	monitor, patience := rpc.NewDialMonitor(address), &rpc.Patience{Wait: connectWait}
 	if cfg.Dial != nil {
 		connect = cfg.Dial
 	}
@@ -72,7 +72,7 @@ func newEndpoint(address string, connect dial.Func, cfg Config, fence *epochFenc
 		monitor.Dialer(patience.Dialer(connect, pingTimeout)), // bypasses proxies that the environment configures
 		grpc.WithDisableRetry(),                               // only the client's own retry loop knows which retries are safe
 		grpc.WithDisableServiceConfig(),
-		dial.RecordSent(),
+		rpc.RecordSent(),
 		grpc.WithMaxHeaderListSize(headerBytes),
 		grpc.WithStaticStreamWindowSize(streamWindow),
 		grpc.WithStaticConnWindowSize(connectionWindow),

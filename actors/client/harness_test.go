@@ -20,7 +20,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	accountv1 "writ/proto/writ/account/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -134,7 +134,7 @@ func rejection(code codes.Code, reason, text string) *spb.Status {
 
 // answer is an answer without an outcome as the gateway sends it.
 func answer(reason entity.Reason) error {
-	return grpcerr.ToStatus(entity.Errorf(reason, "because").Retry(time.Millisecond))
+	return rpc.ToStatus(entity.Errorf(reason, "because").Retry(time.Millisecond))
 }
 
 func plain(code codes.Code) error { return status.Error(code, "from the wire") }

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/base/bearer"
-	"writ/base/dial"
+	"writ/base/credential"
+	"writ/base/rpc"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -17,9 +17,9 @@ import (
 // for each, so that a failing node can be skipped.
 type nodes struct {
 	cfg     Config
-	tokens  *bearer.Source
+	tokens  *credential.Token
 	current atomic.Pointer[[]*endpoint]
-	names   dial.Names
+	names   rpc.NameDialer
 	first   func() <-chan struct{} // begins the first resolution, and returns when to stop waiting for it
 	// routes holds the latest list of shard leaders that any node has sent. It is reset to nil when an
 	// attempt at a call fails, because the list may be out of date.

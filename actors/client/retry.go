@@ -15,11 +15,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"writ/base/dial"
-	"writ/base/header"
-	"writ/base/mux"
-	"writ/base/pause"
-	"writ/base/preview"
+	"writ/base/rpc"
+	"writ/base/syncutil"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -93,8 +90,8 @@ func (c *Client) newCall(effect bool, try attempt) *call {
 // run makes attempts until it gets a response that a retry would not change. The error is an *Error or a
 // *RejectedError.
 func (k *call) run(ctx context.Context) error {
-	if k.effect && preview.Is(ctx) && k.command.GetIfVersion() != preview.UnreachableVersion {
-		return preview.ErrChange
+	if k.effect && rpc.IsPreview(ctx) && k.command.GetIfVersion() != rpc.UnreachableVersion {
+		return rpc.ErrChangeInPreview
 	}
 	if _, bounded := ctx.Deadline(); !bounded {
 		var cancel context.CancelFunc
@@ -240,21 +237,21 @@ func (k *call) send(ctx context.Context, node *endpoint) (_ bool, err error) {
 	}
 	shares := k.shares(ctx)
 	if shares {
-		if sendStatus, err := k.onStream(ctx, node); sendStatus == mux.Sent {
+		if sendStatus, err := k.onStream(ctx, node); sendStatus == rpc.Sent {
 			return true, err
 		}
 	}
 	if k.expected != "" {
-		ctx = metadata.AppendToOutgoingContext(ctx, header.ExpectedTenant, url.PathEscape(k.expected))
+		ctx = metadata.AppendToOutgoingContext(ctx, rpc.ExpectedTenantHeader, url.PathEscape(k.expected))
 	}
-	ctx, sent := dial.WithSent(k.client.cfg.authorize(ctx, k.token))
+	ctx, sent := rpc.WithSent(k.client.cfg.authorize(ctx, k.token))
 	if k.search != nil {
 		err := k.search(ctx, writv1.NewCatalogServiceClient(node.conn))
 		return sent.Load(), err
 	}
 	var head, trailer metadata.MD
 	err = k.try(ctx, node.service, grpc.Header(&head), grpc.Trailer(&trailer))
-	k.replayed = len(head.Get(header.Replayed))+len(trailer.Get(header.Replayed)) > 0
+	k.replayed = len(head.Get(rpc.ReplayedHeader))+len(trailer.Get(rpc.ReplayedHeader)) > 0
 	k.tenant = tenantIn(trailer)
 	// An overloaded node needs the stream most, because calls on it cost less.
 	if shares && (err == nil || status.Code(err) == codes.ResourceExhausted) {
@@ -312,7 +309,7 @@ func sleep(ctx context.Context, v retryDecision, wait time.Duration) bool {
 		<-ctx.Done()
 		return false
 	}
-	return pause.For(ctx, wait) && ctx.Err() == nil
+	return syncutil.Sleep(ctx, wait) && ctx.Err() == nil
 }
 
 // failed builds the error that the call returns, from the error e of its last attempt. ctxErr is nil unless

@@ -11,13 +11,13 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"writ/base/mux"
+	"writ/base/rpc"
 	writv1 "writ/proto/writ/v1"
 )
 
 // sharedStream carries the commands, or the reads, of all callers to one node.
-type sharedStream[Req proto.Message, Resp mux.Response] struct {
-	*mux.Client[Req, Resp]
+type sharedStream[Req proto.Message, Resp rpc.MuxResponse] struct {
+	*rpc.Mux[Req, Resp]
 	fence *epochFence
 	// epoch is the cluster's epoch, as far as the client knew when it opened the stream.
 	epoch atomic.Pointer[string]
@@ -26,7 +26,7 @@ type sharedStream[Req proto.Message, Resp mux.Response] struct {
 }
 
 // init prepares the stream for a gRPC method. cfg needs only the functions that depend on the messages.
-func (s *sharedStream[Req, Resp]) init(n *nodes, e *endpoint, method string, cfg mux.Config[Req, Resp]) {
+func (s *sharedStream[Req, Resp]) init(n *nodes, e *endpoint, method string, cfg rpc.MuxConfig[Req, Resp]) {
 	cfg.Open = func(ctx context.Context) (grpc.ClientStream, error) {
 		s.epoch.Store(n.fence.latest.Load())
 		token := n.tokens.Latest()
@@ -40,22 +40,22 @@ func (s *sharedStream[Req, Resp]) init(n *nodes, e *endpoint, method string, cfg
 		e.name.Store(&routes.Node)
 		n.routes.Store(routes)
 	}
-	s.Client, s.fence = mux.New(cfg), &n.fence
+	s.Mux, s.fence = rpc.NewMux(cfg), &n.fence
 }
 
-// call is like [mux.Client.Call]. It replaces a stream that was opened before the client learned of the latest
+// call is like [rpc.Mux.Call]. It replaces a stream that was opened before the client learned of the latest
 // restore, because that stream may lead to the cluster that was replaced. It also replaces a stream that has
 // another token than the call.
-func (s *sharedStream[Req, Resp]) call(ctx context.Context, token, expectedTenant string, req Req) (none Resp, _ mux.SendStatus, _ error) {
+func (s *sharedStream[Req, Resp]) call(ctx context.Context, token, expectedTenant string, req Req) (none Resp, _ rpc.SendStatus, _ error) {
 	if own := s.token.Load(); own == nil || *own != token || s.epoch.Load() != s.fence.latest.Load() {
 		s.Replace()
-		return none, mux.Declined, nil
+		return none, rpc.Declined, nil
 	}
 	return s.CallExpecting(ctx, expectedTenant, req)
 }
 
 func (n *nodes) initStreams(e *endpoint) {
-	e.commands.init(n, e, writv1.EntityService_SubmitStream_FullMethodName, mux.Config[*writv1.SubmitRequest, *writv1.SubmitResponse]{
+	e.commands.init(n, e, writv1.EntityService_SubmitStream_FullMethodName, rpc.MuxConfig[*writv1.SubmitRequest, *writv1.SubmitResponse]{
 		Wrap: func(req *writv1.SubmitRequest, tag uint64, control *writv1.StreamControl) proto.Message {
 			if req == nil {
 				req = new(writv1.SubmitRequest)
@@ -65,7 +65,7 @@ func (n *nodes) initStreams(e *endpoint) {
 		},
 		New: func() *writv1.SubmitResponse { return new(writv1.SubmitResponse) },
 	})
-	e.reads.init(n, e, writv1.EntityService_ReadStream_FullMethodName, mux.Config[*writv1.ReadStreamRequest, *writv1.ReadStreamResponse]{
+	e.reads.init(n, e, writv1.EntityService_ReadStream_FullMethodName, rpc.MuxConfig[*writv1.ReadStreamRequest, *writv1.ReadStreamResponse]{
 		Wrap: func(req *writv1.ReadStreamRequest, tag uint64, control *writv1.StreamControl) proto.Message {
 			if req == nil {
 				req = new(writv1.ReadStreamRequest)
@@ -97,14 +97,14 @@ func (k *call) prepareStream(node *endpoint) {
 }
 
 // onStream makes an attempt on a shared stream. It returns the same error as a unary call would.
-func (k *call) onStream(ctx context.Context, node *endpoint) (mux.SendStatus, error) {
+func (k *call) onStream(ctx context.Context, node *endpoint) (rpc.SendStatus, error) {
 	if k.read != nil {
 		return k.readOnStream(ctx, node)
 	}
 	resp, sendStatus, err := node.commands.call(ctx, k.token, k.expected, k.command)
 	// Clear the fields that only a stream uses, because a node refuses them if the retry is a unary call.
 	k.command.Tag, k.command.Control = 0, nil
-	if sendStatus == mux.Declined || err != nil {
+	if sendStatus == rpc.Declined || err != nil {
 		return sendStatus, err
 	}
 	k.tenant = resp.GetTenant()
@@ -116,16 +116,16 @@ func (k *call) onStream(ctx context.Context, node *endpoint) (mux.SendStatus, er
 	return sendStatus, k.checkReceived(resp)
 }
 
-func (k *call) readOnStream(ctx context.Context, node *endpoint) (mux.SendStatus, error) {
+func (k *call) readOnStream(ctx context.Context, node *endpoint) (rpc.SendStatus, error) {
 	if k.client.large.Likely(k.read) {
-		return mux.Declined, nil
+		return rpc.Declined, nil
 	}
 	resp, sendStatus, err := node.reads.call(ctx, k.token, k.expected, &writv1.ReadStreamRequest{Read: k.read, Tenant: k.client.cfg.tenant(ctx)})
-	if sendStatus == mux.Declined || err != nil {
+	if sendStatus == rpc.Declined || err != nil {
 		return sendStatus, err
 	}
-	if mux.IsTooLarge(resp.GetError()) {
-		return mux.Declined, nil
+	if rpc.IsTooLarge(resp.GetError()) {
+		return rpc.Declined, nil
 	}
 	if resp.GetError() != nil {
 		return sendStatus, status.ErrorProto(resp.GetError())

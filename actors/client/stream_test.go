@@ -14,11 +14,11 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	writv1 "writ/proto/writ/v1"
 )
 
-func toStatus(err error) error { return grpcerr.ToStatus(err) }
+func toStatus(err error) error { return rpc.ToStatus(err) }
 
 // results collects what a stream's commands came to.
 type results struct {

@@ -10,8 +10,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"writ/base/grpcerr"
-	"writ/base/header"
+	"writ/base/rpc"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -37,7 +36,7 @@ func (c *Config) tenant(ctx context.Context) *string {
 // another token or tenant.
 func (k *call) followsToken(ctx context.Context) bool {
 	own, _ := metadata.FromOutgoingContext(ctx)
-	return k.token != "" && k.client.cfg.tenant(ctx) == nil && len(own["authorization"])+len(own[header.Tenant]) == 0
+	return k.token != "" && k.client.cfg.tenant(ctx) == nil && len(own["authorization"])+len(own[rpc.TenantHeader]) == 0
 }
 
 // expectTenant returns the tenant that the current attempt expects, or "". A command's key is unknown in any other
@@ -77,9 +76,9 @@ func (k *call) lookUpTenant(ctx context.Context, node *endpoint) (string, error)
 // noteTenant remembers the tenant that the last attempt's answer has named, and reports whether the command should follow
 // its token there. a is nil after a success.
 func (k *call) noteTenant(ctx context.Context, a *answer) (follows bool) {
-	moved := a != nil && a.rejected == nil && a.err.Details[grpcerr.ExpectedTenantDetail] != ""
+	moved := a != nil && a.rejected == nil && a.err.Details[rpc.ExpectedTenantDetail] != ""
 	if moved {
-		k.tenant = a.err.Details[grpcerr.TenantDetail]
+		k.tenant = a.err.Details[rpc.TenantDetail]
 	}
 	if known := k.client.ownTenant.Load(); k.tenant != "" && (known == nil || *known != k.tenant) && k.followsToken(ctx) {
 		k.client.ownTenant.Store(new(k.tenant))
@@ -93,6 +92,6 @@ func (k *call) noteTenant(ctx context.Context, a *answer) (follows bool) {
 
 // tenantIn returns the tenant that a unary call's trailer names, or "".
 func tenantIn(trailer metadata.MD) string {
-	tenant, _ := url.PathUnescape(strings.Join(trailer[header.Tenant], ""))
+	tenant, _ := url.PathUnescape(strings.Join(trailer[rpc.TenantHeader], ""))
 	return tenant
 }

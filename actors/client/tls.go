@@ -4,12 +4,12 @@ import (
 	"crypto/tls"
 	"log/slog"
 
-	"writ/base/tlsfiles"
+	"writ/base/credential"
 )
 
 // TLSFromFiles returns a function for the field GetTLS of a client's or a worker's Config, which follows changes to PEM
 // files. If ca is "", the system's CAs are trusted. cert is an optional client certificate, and key is its private key,
 // unless that is in the same file. If a file becomes invalid, its last good content stays in use, and slog logs a warning.
 func TLSFromFiles(ca, cert, key string) (func() *tls.Config, error) {
-	return tlsfiles.Follow(ca, cert, key, slog.Default())
+	return credential.FollowTLS(ca, cert, key, slog.Default())
 }

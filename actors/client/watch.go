@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -107,7 +107,7 @@ func (w *watcher) next(ctx context.Context) (*writv1.WatchResponse, error) {
 			troubled(a.err)
 		}
 	}
-	if pause.For(ctx, max(w.client.cfg.BackoffMin, a.err.RetryAfter)) {
+	if syncutil.Sleep(ctx, max(w.client.cfg.BackoffMin, a.err.RetryAfter)) {
 		return w.open(ctx)
 	}
 	return nil, &Error{Code: status.FromContextError(ctx.Err()).Code(), Message: "the change stream was closed by its caller", Err: context.Cause(ctx)}

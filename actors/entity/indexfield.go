@@ -10,7 +10,6 @@ import (
 
 	"writ/base/entityext"
 	"writ/base/fieldtype"
-	"writ/base/indexkey"
 )
 
 // IndexField is like [Index], but the indexed value is a field of the state, such as "owner" or
@@ -43,13 +42,13 @@ func IndexField[S proto.Message](k *Kind[S], name, field string) {
 		path, numbers, in = append(path, f), protowire.AppendVarint(numbers, uint64(f.Number())), f.Message()
 	}
 	last := path[len(path)-1]
-	class := indexkey.ClassOf(last)
+	class := fieldtype.KeyClassOf(last)
 	if class != 0 {
 		part := entityext.Of(k.def)
 		if part.KeyedIndexes == nil {
 			part.KeyedIndexes = map[string]protoreflect.FieldDescriptor{}
 		}
-		part.KeyedIndexes[name], numbers = last, append(append(numbers, 0, byte(class)), indexkey.Declarations(path)...)
+		part.KeyedIndexes[name], numbers = last, append(append(numbers, 0, byte(class)), fieldtype.IndexDeclarations(path)...)
 	} else if last.Kind() != protoreflect.StringKind {
 		k.def.wrong("index %q: the field %q must be a string, an enum, a number or a timestamp", name, field)
 		return
@@ -69,8 +68,8 @@ func IndexField[S proto.Message](k *Kind[S], name, field string) {
 		case fieldtype.TellsUnset(last):
 			return ""
 		case last.Kind() == protoreflect.StringKind:
-			return indexkey.Of(last, protoreflect.ValueOfString(fieldtype.Of(last).GetDefault()))
+			return fieldtype.IndexKey(last, protoreflect.ValueOfString(fieldtype.Of(last).GetDefault()))
 		}
-		return indexkey.Of(last, m.Get(last))
+		return fieldtype.IndexKey(last, m.Get(last))
 	}, Revision(crc32.ChecksumIEEE(numbers)), func(i *index) { i.field = field })
 }

@@ -17,7 +17,7 @@ import (
 	"writ/actors/apps/definitions"
 	"writ/actors/entity"
 	"writ/base/commandjson"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	"writ/connectors"
 	"writ/internal/services/source"
 	nodev1 "writ/proto/writ/node/v1"
@@ -160,7 +160,7 @@ func (w *World) Webhook(name, id, body string, headers ...string) error {
 		w.t.Fatalf("source %q: %v", name, err)
 	}
 	answer, err := sources.Receive(w.t.Context(), name, header, []byte(body))
-	if rejection := grpcerr.RejectionOf(answer); rejection != nil {
+	if rejection := rpc.RejectionOf(answer); rejection != nil {
 		return rejection
 	}
 	return err

@@ -12,12 +12,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/apps/manifest"
-	"writ/actors/apps/sinkfunc"
+	"writ/actors/apps/remote"
 	"writ/actors/entity"
 	"writ/actors/worker"
 	"writ/base/commandjson"
 	"writ/connectors"
-	"writ/internal/node/workersink/funccall"
 	"writ/persistence"
 )
 
@@ -63,9 +62,9 @@ type functions struct {
 	runLog *runLog
 
 	mu        sync.Mutex
-	specs     map[manifest.Function]sinkfunc.Spec // nil before RunFunctions
-	results   map[string]connectors.Result        // by event id, for the calls that are not repeated
-	held      map[string]int                      // by sink
+	specs     map[manifest.Function]manifest.SinkSpec // nil before RunFunctions
+	results   map[string]connectors.Result            // by event id, for the calls that are not repeated
+	held      map[string]int                          // by sink
 	stalledBy map[persistence.LaneName]stall
 }
 
@@ -93,11 +92,11 @@ func (f *functions) add(list []worker.SinkFunction) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.specs == nil {
-		f.specs, f.results = map[manifest.Function]sinkfunc.Spec{}, map[string]connectors.Result{}
+		f.specs, f.results = map[manifest.Function]manifest.SinkSpec{}, map[string]connectors.Result{}
 		f.held, f.stalledBy = map[string]int{}, map[persistence.LaneName]stall{}
 	}
 	for _, function := range list {
-		spec := sinkfunc.Function(function).Spec()
+		spec := manifest.SinkFunction(function).Spec()
 		f.specs[spec.ID] = spec
 	}
 }
@@ -167,7 +166,7 @@ func (f *functions) send(ctx context.Context, e *connectors.Event, receiver *Rec
 	return result
 }
 
-func (f *functions) checkRepetition(ctx context.Context, spec sinkfunc.Spec, e connectors.Event, first connectors.Result) {
+func (f *functions) checkRepetition(ctx context.Context, spec manifest.SinkSpec, e connectors.Event, first connectors.Result) {
 	e.InDoubt, e.Attempt = true, e.Attempt+1
 	if again := attempt(ctx, spec, e); again.Answer != nil && string(again.Answer.Body) != string(first.Answer.Body) {
 		f.runLog.fault(fmt.Sprintf("the function of sink %s is not idempotent. It answered %s with %s, and the same call again with: %s. "+
@@ -177,12 +176,12 @@ func (f *functions) checkRepetition(ctx context.Context, spec sinkfunc.Spec, e c
 }
 
 // attempt runs a function once. It converts the reply to JSON, as a node does before a handler gets it.
-func attempt(ctx context.Context, spec sinkfunc.Spec, e connectors.Event) connectors.Result {
-	call := funccall.Of(&e)
+func attempt(ctx context.Context, spec manifest.SinkSpec, e connectors.Event) connectors.Result {
+	call := remote.FunctionCall(&e)
 	deadline, _ := ctx.Deadline()
 	call.Timeout = time.Until(deadline).Microseconds()
 	returned, data := spec.Run(ctx, call, e.Data)
-	result := funccall.Outcome(&returned, data)
+	result := remote.FunctionOutcome(&returned, data)
 	if !result.Outcome.Done() || result.Answer.Cut {
 		return result
 	}

@@ -8,20 +8,20 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/base/fakeleader"
 	"writ/base/format"
 	"writ/base/protoref"
+	"writ/base/testutil"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-const epoch = fakeleader.Epoch
+const epoch = testutil.LeadershipEpoch
 
 // leadership is a fake actors.Leadership. The records that are proposed to it stay queued until the scheduler
 // commits them.
-type leadership struct{ *fakeleader.Leadership }
+type leadership struct{ *testutil.Leadership }
 
 type proposal struct {
-	fakeleader.Proposal
+	testutil.Proposal
 	commitResult error
 }
 

@@ -14,8 +14,8 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/apilimits"
 	"writ/base/protoref"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
 	"writ/persistence"
@@ -45,7 +45,7 @@ type notYet struct {
 
 // serve starts a gateway for the node's kinds. The gateway survives crashes, as if it ran on another node.
 func (n *network) serve() error {
-	registry, limits := n.world.node.Load().registry, apilimits.DefaultLimits()
+	registry, limits := n.world.node.Load().registry, rpc.DefaultLimits()
 	entities, err := gateway.NewEntityService(gateway.EntityConfig{
 		Registry: registry, Forwarder: n, Credentials: auth.OpenCredentials(), Limits: limits,
 		Logger: slog.New(logHandler{runLog: n.world.runLog}),

@@ -10,7 +10,7 @@ import (
 	"writ/actors/apps/journal"
 	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/base/fakeleader"
+	"writ/base/testutil"
 	"writ/connectors"
 	"writ/internal/services/query"
 	recordv1 "writ/proto/writ/record/v1"
@@ -70,7 +70,7 @@ func (w *World) start() error {
 
 // lead starts a new term, in which the runtime reloads everything from the store.
 func (w *World) lead(n node) error {
-	n.leadership = &leadership{fakeleader.New(w.index.Load()+1, int64(time.Since(w.began)), w.scheduler.poke)}
+	n.leadership = &leadership{testutil.NewLeadership(w.index.Load()+1, int64(time.Since(w.began)), w.scheduler.poke)}
 	err := w.apply(n.leadership, &recordv1.Record{Body: &recordv1.Record_TermStart{TermStart: &recordv1.TermStart{Node: nodeName}}})
 	n.catalog = w.newCatalog(&n)
 	w.node.Store(&n)

@@ -14,7 +14,7 @@ import (
 	"writ/actors"
 	"writ/actors/apps/remote"
 	"writ/base/protoref"
-	"writ/base/timerrole"
+	"writ/base/record"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -151,7 +151,7 @@ func (j *runLog) describe(rec *recordv1.Record) string {
 		did = append(did, fmt.Sprintf("applied %s from %v", j.eventTypes[lanePosition{lane, mark.GetLaneSequence()}], lane.Source))
 	}
 	if slices.ContainsFunc(commit.GetMutations(), func(m *recordv1.Mutation) bool {
-		return !m.GetDelete() && timerrole.Of(string(m.GetSubkey()), nil) == timerrole.PendingReply
+		return !m.GetDelete() && record.RoleOf(string(m.GetSubkey()), nil) == record.PendingReply
 	}) {
 		did = append(did, "deferred a reply")
 	}

@@ -12,7 +12,7 @@ import (
 	"writ/actors/apps/saga"
 	"writ/actors/entity"
 	"writ/base/entityext"
-	"writ/base/timerrole"
+	"writ/base/record"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -175,18 +175,18 @@ func (o *openWork) find(w *World) error {
 	}
 	o.waits, o.latest = len(lanes) > 0, w.injector.lastDelay()
 	return w.store.TimersAfter(entity.Ref{}, "", math.MaxInt, func(_ string, ref entity.Ref, name string, timer *recordv1.Timer) {
-		switch timerrole.Of(name, timer) {
-		case timerrole.OpenSaga:
+		switch record.RoleOf(name, timer) {
+		case record.OpenSaga:
 			s := timer.GetSaga()
 			o.latest = max(o.latest, s.GetDeadline(), s.GetSteps()[len(s.GetSteps())-1].GetUntil())
 			o.addSaga(w, ref, timer)
-		case timerrole.PostponedRequest:
+		case record.PostponedRequest:
 			o.waits, o.latest = true, max(o.latest, timer.GetRequest().GetDeadline())
-		case timerrole.PendingReply:
+		case record.PendingReply:
 			if timer.GetReply().GetSaga() == "" {
 				o.waits, o.latest = true, max(o.latest, timer.GetDue())
 			}
-		case timerrole.Ordinary, timerrole.Schedule, timerrole.EndedSaga, timerrole.KeyClaim:
+		case record.OrdinaryTimer, record.Schedule, record.EndedSaga, record.KeyClaim:
 		}
 	})
 }
@@ -236,7 +236,7 @@ func (w *World) noteRequests(commit *recordv1.Commit) {
 // survivesRefusal reports whether a saga, and those that have requested it, need no operator if its current
 // requests are refused.
 func (w *World) survivesRefusal(ref entity.Ref, id string) bool {
-	timer, _ := w.store.Timer(ref, timerrole.OpenSagaPrefix+id) // the final audit reports a store that cannot be read
+	timer, _ := w.store.Timer(ref, record.OpenSagaPrefix+id) // the final audit reports a store that cannot be read
 	s := timer.GetSaga()
 	if s == nil || s.GetState() != recordv1.Saga_RUNNING || s.GetIrreversible() && s.GetSteps()[len(s.GetSteps())-1].GetOtherwise() == "" {
 		return false

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	writv1 "writ/proto/writ/v1"
 )
@@ -23,7 +23,7 @@ func (w *World) SendFrom(source string, to entity.Address, command proto.Message
 	answer, err := w.network.entities.SubmitAs(w.t.Context(), auth.DefaultTenant, entity.Caller{Source: source}, &writv1.SubmitRequest{
 		Entity: &writv1.EntityRef{Kind: to.Kind, Id: to.ID}, IdempotencyKey: fmt.Sprint(source, ":", w.sent), Command: packed,
 	})
-	if rejection := grpcerr.RejectionOf(answer); rejection != nil {
+	if rejection := rpc.RejectionOf(answer); rejection != nil {
 		return rejection
 	}
 	return err

@@ -1,9 +1,9 @@
 package gateway
 
-import "writ/base/apilimits"
+import "writ/base/rpc"
 
 // Limits bound the requests and connections that a node accepts.
-type Limits = apilimits.Limits
+type Limits = rpc.Limits
 
 // DefaultLimits returns the limits that a node uses unless it is given others.
-func DefaultLimits() Limits { return apilimits.DefaultLimits() }
+func DefaultLimits() Limits { return rpc.DefaultLimits() }

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/connectors"
 )
 
@@ -34,7 +34,7 @@ const (
 // far. If it is safe to repeat a call only within p.KeyWindow (see p.OpenMark), the delay is capped so that
 // several attempts fit into that time.
 func backoff(attempts uint32, p connectors.Promise) time.Duration {
-	d := pause.Nth(int(attempts), firstBackoff, maxBackoff)
+	d := syncutil.Backoff(int(attempts), firstBackoff, maxBackoff)
 	if p.OpenMark && p.KeyWindow > 0 {
 		d = min(d, p.KeyWindow/8)
 	}

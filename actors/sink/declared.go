@@ -9,7 +9,7 @@ import (
 	"writ/actors/apps/definitions"
 	"writ/actors/apps/manifest"
 	"writ/actors/entity"
-	"writ/base/storedtext"
+	"writ/base/record"
 	"writ/connectors"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -59,5 +59,5 @@ func (s *Set) checkDeclaration(text string) error {
 
 // AwaitsDefinition reports whether a lane is parked because its destination was neither a kind nor a sink.
 func AwaitsDefinition(destination string, lane *recordv1.Lane) bool {
-	return storedtext.AwaitsDefinition(destination, lane)
+	return record.AwaitsDefinition(destination, lane)
 }

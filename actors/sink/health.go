@@ -11,9 +11,8 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/base/pause"
 	"writ/base/protoref"
-	"writ/base/signtime"
+	"writ/base/syncutil"
 	"writ/connectors"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -110,7 +109,7 @@ func (s *Set) followFailures(k *sink) {
 	}
 	h.followed = true
 	go func() {
-		for pause.For(s.life, followInterval) {
+		for syncutil.Sleep(s.life, followInterval) {
 			failing, latest := h.stillFailing()
 			if len(failing) == 0 {
 				return
@@ -281,7 +280,7 @@ func (k *sink) check(ctx context.Context) (err error) {
 			k.health.checked(problem)
 		}
 	}()
-	ctx = signtime.With(ctx, k.cfg.SigningTime)
+	ctx = connectors.WithSigningTime(ctx, k.cfg.SigningTime)
 	if checker, ok := k.out.(connectors.SampleChecker); ok {
 		return checker.CheckSamples(ctx, k.samples())
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"writ/base/problem"
-	"writ/base/storedtext"
+	"writ/base/record"
 	"writ/base/workerproto"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -101,7 +101,7 @@ func (c *pendingCall) holdRepetition(running int) error {
 // it. A takeover then finds out whether it still has its place.
 func (c *pendingCall) mayHangElsewhere() bool {
 	call, row := c.call, c.Rows[0]
-	timedOut := call.GetState() == sinkv1.Call_OPEN && strings.HasPrefix(call.GetReason(), storedtext.NotReturned)
+	timedOut := call.GetState() == sinkv1.Call_OPEN && strings.HasPrefix(call.GetReason(), record.NotReturned)
 	repeats := c.sink.promise.KeyWindow > 0 && !call.GetGivenUp() && !IsGivenUp(row)
 	return timedOut && repeats && c.set.overdue.running(row) == 0 && c.demand().IsLimited()
 }

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/connectors"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -146,7 +146,7 @@ func (s *Set) remind(a *Attempt, c *overdueCall) {
 		if s.cfg.Redeliver != nil && s.cfg.Redeliver(ctx, row) {
 			break
 		}
-		pause.For(ctx, pause.Nth(n, time.Second, time.Minute))
+		syncutil.Sleep(ctx, syncutil.Backoff(n, time.Second, time.Minute))
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 
 	"writ/actors/apps/remote"
 	"writ/base/fair"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -406,7 +406,7 @@ func (l *limiter) whyFull() string {
 
 func sleepUntil(ctx context.Context, t time.Time) error {
 	if wait := time.Until(t); wait > 0 {
-		pause.For(ctx, wait)
+		syncutil.Sleep(ctx, wait)
 	}
 	return ctx.Err()
 }

@@ -21,8 +21,8 @@ import (
 	"writ/actors/account"
 	"writ/actors/apps/definitions"
 	"writ/actors/entity"
-	"writ/base/appmetrics"
 	"writ/base/format"
+	"writ/base/observe"
 	"writ/connectors"
 	"writ/connectors/httpcall"
 	"writ/connectors/mail"
@@ -238,7 +238,7 @@ func TestOrderOfTurns(t *testing.T) {
 func TestOutcomesAreCountedForTheEmitter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r, table := newRig(t, 1, format.Max), appmetrics.NewTable()
+		r, table := newRig(t, 1, format.Max), observe.NewMetricTable()
 		r.set.cfg.AppMetrics = table
 		results := []connectors.Result{
 			{Outcome: connectors.Unknown},

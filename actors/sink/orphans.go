@@ -8,7 +8,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/protoref"
-	"writ/base/storedtext"
+	"writ/base/record"
 	"writ/base/workerproto"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -148,7 +148,7 @@ func (c *pendingCall) adoptOrphan() (chosen workerproto.Orphan, found bool) {
 		return chosen, false
 	}
 	c.cfg.Workers.Unlist(chosen)
-	call.State, call.Reason = sinkv1.Call_OPEN, storedtext.NoReply
+	call.State, call.Reason = sinkv1.Call_OPEN, record.NoReply
 	call.InDoubt = true
 	call.Settled, call.Postponed = false, false
 	return chosen, true

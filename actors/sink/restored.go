@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"slices"
 
-	"writ/base/lineage"
+	"writ/base/metastate"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -39,7 +39,7 @@ func originCluster(s *nodev1.MetaState, row *recordv1.Row) (cluster string, epoc
 // cluster may also have done. If so, the receiver may already have the same event.
 func repeated(row *recordv1.Row, r *nodev1.Restore) bool {
 	at := cmp.Or(row.GetCausedAt(), row.GetAcceptedAt())
-	return row.GetEpoch() >= r.GetEpoch() && at <= lineage.FenceTime(r)
+	return row.GetEpoch() >= r.GetEpoch() && at <= metastate.FenceTime(r)
 }
 
 // madeBeforeRestore reports whether a cluster that this one has replaced may have made a call, and the call's ledger
@@ -77,7 +77,7 @@ func earliestCall(row *recordv1.Row, r *nodev1.Restore) int64 {
 	if mayBeRetry || inBackup {
 		return r.GetCutAt()
 	}
-	return max(cmp.Or(row.GetCausedAt(), row.GetAcceptedAt())-int64(lineage.MaxAllowance), r.GetCutAt())
+	return max(cmp.Or(row.GetCausedAt(), row.GetAcceptedAt())-int64(metastate.MaxAllowance), r.GetCutAt())
 }
 
 // markInDoubt sets call.InDoubt if the cluster was restored, and the old cluster may have made the same call

@@ -13,10 +13,10 @@ import (
 
 	"writ/actors/apps/remote"
 	"writ/actors/entity"
-	"writ/base/appmetrics"
 	"writ/base/entityext"
 	"writ/base/format"
-	"writ/base/longlock"
+	"writ/base/observe"
+	"writ/base/syncutil"
 	"writ/connectors"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -56,7 +56,7 @@ type Config struct {
 	// Ledger returns the committed ledger of a sink's entity, if this node leads it.
 	Ledger func(entity.Ref) (ledger *sinkv1.Ledger, leads bool)
 	// AppMetrics gets the duration of each attempt. It may be nil.
-	AppMetrics *appmetrics.Table
+	AppMetrics *observe.MetricTable
 	// CallBytes returns the memory that the requests and replies of running calls may hold.
 	CallBytes func() int64
 }
@@ -104,7 +104,7 @@ type sink struct {
 	health   health
 	// inUse tracks the calls that use this connector. It admits no new calls once the sink's definition has
 	// been replaced or removed.
-	inUse longlock.Gate
+	inUse syncutil.Gate
 }
 
 // NewSet returns a set that opens its connectors on first use. The caller must call Close.

@@ -22,13 +22,9 @@ import (
 	"github.com/cenkalti/backoff/v5"
 
 	"writ/actors/entity"
-	"writ/base/bearer"
-	"writ/base/longlock"
-	"writ/base/pause"
-	"writ/base/plaintext"
+	"writ/base/credential"
 	"writ/base/socket"
-	"writ/base/stack"
-	"writ/base/unwanted"
+	"writ/base/syncutil"
 	"writ/base/workerproto"
 )
 
@@ -47,7 +43,7 @@ const (
 // worker keeps one connection to each node, and offers them one manifest.
 type worker struct {
 	cfg       Config
-	tokens    *bearer.Source
+	tokens    *credential.Token
 	app, hash string
 	registry  *entity.Registry
 	functions []SinkFunction
@@ -89,7 +85,7 @@ func run(ctx context.Context, cfg Config, app App, registry *entity.Registry, ha
 	if len(seeds) == 0 {
 		return errors.New("a worker needs the URL of at least one node")
 	}
-	tokens, err := bearer.New(cfg.Token, cfg.TokenFile, cfg.GetToken, cfg.Logger)
+	tokens, err := credential.NewToken(cfg.Token, cfg.TokenFile, cfg.GetToken, cfg.Logger)
 	if err != nil {
 		return fmt.Errorf("the token: %w", err)
 	}
@@ -111,7 +107,7 @@ func run(ctx context.Context, cfg Config, app App, registry *entity.Registry, ha
 	})
 	loops.Go(func() {
 		for wasReady := false; ctx.Err() == nil; {
-			pause.For(ctx, superviseInterval)
+			syncutil.Sleep(ctx, superviseInterval)
 			if ready := w.ready() && ctx.Err() == nil; ready != wasReady && cfg.OnReady != nil {
 				wasReady = ready
 				cfg.OnReady(ready)
@@ -168,7 +164,7 @@ func (w *worker) ready() bool {
 // search opens further connections to the seeds while a live node is not connected. A seed may be a load
 // balancer, which is then the only way to nodes whose own addresses the worker cannot reach.
 func (w *worker) search(ctx context.Context) {
-	for wait, next := maxPause, 0; pause.For(w.life, wait); {
+	for wait, next := maxPause, 0; syncutil.Sleep(w.life, wait); {
 		connected, missing := w.missing()
 		if len(missing) == 0 || !w.needsNodes(ctx) {
 			wait = maxPause
@@ -215,7 +211,7 @@ func (w *worker) keepConnected(ctx context.Context, u url.URL, origin string) {
 					w.cfg.Logger.Warn("no connection to a node", slog.String("address", u.Host), slog.Any("error", err))
 				}
 			}
-			pause.For(w.life, delays.NextBackOff())
+			syncutil.Sleep(w.life, delays.NextBackOff())
 		}
 	})
 }
@@ -269,7 +265,7 @@ type link struct {
 	owner            bool   // set if the worker uses this connection for its node; false for a duplicate
 	current          bool
 	conn             net.Conn
-	writing          longlock.Mutex
+	writing          syncutil.LongMutex
 	takeovers        bool   // set if the node reads a status
 	reports          bool   // set if it also reads the free places
 	leaving          bool   // set if the worker was stopping when it connected
@@ -345,8 +341,8 @@ func (l *link) startCall(ctx context.Context, f *workerproto.Frame) {
 	w.running.Add(1)
 	w.loops.Go(func() {
 		defer w.running.Add(-1)
-		stack.Grow()
-		result, reply := w.runCall(unwanted.With(ctx, c.notice), f)
+		syncutil.GrowStack()
+		result, reply := w.runCall(workerproto.WithUnwanted(ctx, c.notice), f)
 		giveBack()
 		w.calls.end(c, result, reply)
 	})
@@ -391,7 +387,7 @@ func (c *Config) checkToken(u *url.URL) error {
 	if c.Insecure || c.Token == "" && c.TokenFile == "" && c.GetToken == nil {
 		return nil
 	}
-	return plaintext.CheckToken([]string{u.Host}, c.tlsFor(u), nil, "use https://, or set WRIT_INSECURE=true (Config.Insecure) if something else protects the connection")
+	return credential.CheckTransport([]string{u.Host}, c.tlsFor(u), nil, "use https://, or set WRIT_INSECURE=true (Config.Insecure) if something else protects the connection")
 }
 
 // connect makes one attempt to reach the node. Each begins with another address of its name.

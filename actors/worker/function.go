@@ -12,11 +12,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/apps/manifest"
-	"writ/actors/apps/sinkfunc"
 	"writ/actors/entity"
 	"writ/base/fieldtype"
-	"writ/base/truncate"
-	"writ/base/unwanted"
+	"writ/base/textutil"
 	"writ/base/workerproto"
 )
 
@@ -45,16 +43,16 @@ type SinkCall struct {
 }
 
 // SinkFunction is a function for [App.Functions]. Create it with [Function].
-type SinkFunction sinkfunc.Function
+type SinkFunction manifest.SinkFunction
 
-func (f SinkFunction) spec() sinkfunc.Spec { return sinkfunc.Function(f).Spec() }
+func (f SinkFunction) spec() manifest.SinkSpec { return manifest.SinkFunction(f).Spec() }
 
 // Limit returns the function with a limit on the calls that each worker process runs at once. Further calls wait in Writ,
 // where their timeout does not run. The limit must be positive, and is not part of the manifest.
 func (f SinkFunction) Limit(calls int) SinkFunction {
 	spec := f.spec()
 	spec.Limit = &calls
-	return SinkFunction(sinkfunc.New(spec))
+	return SinkFunction(manifest.NewSinkFunction(spec))
 }
 
 // Function declares the function that handles the requests to a sink whose settings name the connector "worker".
@@ -82,7 +80,7 @@ func Function[S, Q, A proto.Message](sink entity.Sink[S, Q, A], fn func(context.
 		return encoded, nil
 	})
 	var reply A
-	return SinkFunction(sinkfunc.New(sinkfunc.Spec{ID: id, Reply: reply.ProtoReflect().Type(), Run: body.run}))
+	return SinkFunction(manifest.NewSinkFunction(manifest.SinkSpec{ID: id, Reply: reply.ProtoReflect().Type(), Run: body.run}))
 }
 
 // decisionError carries the result of a call that has no reply.
@@ -107,10 +105,10 @@ func NotYet(pause time.Duration, reason, message string) error {
 
 // panicked returns the result of user code that is panicking with the given value.
 func panicked(value any) workerproto.Result {
-	return workerproto.Result{Error: new(fmt.Sprint(value)), Stack: truncate.UTF8(string(debug.Stack()), 2*maxText)}
+	return workerproto.Result{Error: new(fmt.Sprint(value)), Stack: textutil.Truncate(string(debug.Stack()), 2*maxText)}
 }
 
-func cut(text string) string { return truncate.UTF8(text, maxText) }
+func cut(text string) string { return textutil.Truncate(text, maxText) }
 
 // checkFunctions returns an error unless the app has exactly the functions that its manifest calls for.
 func (a App) checkFunctions(line []byte) error {
@@ -142,7 +140,7 @@ func (w *worker) runCall(ctx context.Context, in *workerproto.Frame) (workerprot
 	if result.Error != nil {
 		level := slog.LevelError
 		select {
-		case <-unwanted.Notice(ctx):
+		case <-workerproto.UnwantedNotice(ctx):
 			level = slog.LevelInfo // it has probably stopped on purpose
 		default:
 		}
@@ -177,7 +175,7 @@ func (body functionBody) run(ctx context.Context, c workerproto.FunctionCall, re
 	defer cancel()
 	source := entity.Ref{Tenant: c.Tenant, Kind: c.Source.Kind, ID: c.Source.ID}
 	call := SinkCall{Key: c.Key, Source: source, ID: c.ID, InDoubt: c.InDoubt, Traceparent: c.Traceparent, Attempt: max(1, c.Attempt)}
-	call.Unwanted = unwanted.Notice(ctx)
+	call.Unwanted = workerproto.UnwantedNotice(ctx)
 	if c.Deadline != nil {
 		call.Deadline = time.UnixMicro(*c.Deadline).UTC()
 	}

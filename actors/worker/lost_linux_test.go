@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 )
 
 // lossyVendor is an HTTP/2 server whose connections can lose all packets without a reset.
@@ -147,7 +147,7 @@ func TestSendHTTPLeavesALostConnection(t *testing.T) {
 							failed.Add(1)
 						}
 					})
-					pause.For(t.Context(), time.Second)
+					syncutil.Sleep(t.Context(), time.Second)
 				}
 				running.Wait()
 				if n := failed.Load(); n > 15 || c.healthy && (n > 0 || v.connections() > 1) || !c.healthy && v.arrived.Load() != calls-n {

@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"writ/actors/apps/remote"
 	"writ/base/workerproto"
 	"writ/connectors"
-	"writ/internal/node/workersink/funccall"
 	"writ/internal/tools/process/processtest"
 )
 
@@ -61,7 +61,7 @@ func TestSendHTTPTellsNoConnectionFromALostReply(t *testing.T) {
 			defer response.Body.Close()
 			return io.ReadAll(response.Body)
 		}).run(t.Context(), workerproto.FunctionCall{Timeout: c.timeout.Microseconds()}, nil)
-		if got := funccall.Outcome(&returned, reply); got.Outcome != c.want || got.NotYet || strings.Contains(got.Reason, "secret") {
+		if got := remote.FunctionOutcome(&returned, reply); got.Outcome != c.want || got.NotYet || strings.Contains(got.Reason, "secret") {
 			t.Errorf("%s: got %+v, want the outcome %v", c.name, got, c.want)
 		}
 	}

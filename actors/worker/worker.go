@@ -24,7 +24,7 @@ import (
 
 	"writ/actors/apps/manifest"
 	"writ/actors/entity"
-	"writ/base/tlsfiles"
+	"writ/base/credential"
 )
 
 // App is a set of kinds that are deployed together.
@@ -140,7 +140,7 @@ func runMain(app App) error {
 	cfg.Insecure, _ = strconv.ParseBool(os.Getenv("WRIT_INSECURE")) // anything but true is false
 	if file := os.Getenv("WRIT_CA"); file != "" {
 		var err error
-		if cfg.GetTLS, err = tlsfiles.Follow(file, "", "", slog.Default()); err != nil {
+		if cfg.GetTLS, err = credential.FollowTLS(file, "", "", slog.Default()); err != nil {
 			return fmt.Errorf("WRIT_CA: %w", err)
 		}
 	}

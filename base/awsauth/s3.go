@@ -16,7 +16,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/sts"
 
-	"writ/base/configfile"
+	"writ/base/textutil"
 )
 
 // S3Settings is what the environment and the profile say about S3.
@@ -60,7 +60,7 @@ func environmentSuffices() bool {
 	if cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")) == "" {
 		return false
 	}
-	text, err := configfile.Read(cmp.Or(os.Getenv("AWS_CONFIG_FILE"), config.DefaultSharedConfigFilename()))
+	text, err := textutil.ReadFile(cmp.Or(os.Getenv("AWS_CONFIG_FILE"), config.DefaultSharedConfigFilename()))
 	hasNoEndpoint := errors.Is(err, fs.ErrNotExist) || (err == nil && !bytes.Contains(text, []byte("endpoint_url")))
 	return hasNoEndpoint || cmp.Or(os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL")) != ""
 }

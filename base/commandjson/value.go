@@ -7,8 +7,7 @@ import (
 	"fmt"
 	"strings"
 
-	"writ/base/configfile"
-	"writ/base/userjson"
+	"writ/base/textutil"
 )
 
 // Value is a JSON value as it was written. Numbers keep their digits, and objects keep the order of their
@@ -77,7 +76,7 @@ func (v *Value) Embedded() *Value {
 // Body is like Parse for the body of a request or a record. It also accepts a byte order mark and UTF-16,
 // because the body may come from a file.
 func Body(body []byte) (*Value, error) {
-	text, err := configfile.Text(body)
+	text, err := textutil.UTF8(body)
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +110,7 @@ func parse(text []byte, levels int) (*Value, error) {
 		err = &jsontext.SyntacticError{Err: errors.New("something follows its end"), ByteOffset: r.InputOffset()}
 	}
 	if err != nil && !errors.Is(err, errTooDeep) {
-		fault, at := userjson.Fault(err)
+		fault, at := textutil.JSONFault(err)
 		err = fmt.Errorf("%s, near %s", fault, snippet(text, at))
 	}
 	return &v, err
@@ -178,5 +177,5 @@ func (r reader) members(opening jsontext.Kind) (Value, error) {
 // snippet returns the text around an offset.
 func snippet(text []byte, at int) string {
 	const around = 24
-	return userjson.OneLine(strings.ToValidUTF8(string(text[max(0, at-around):min(len(text), at+around)]), ""))
+	return textutil.OneLine(strings.ToValidUTF8(string(text[max(0, at-around):min(len(text), at+around)]), ""))
 }

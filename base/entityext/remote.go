@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/base/delay"
+	"writ/base/fair"
 )
 
 // Internals takes an *entity.Context, and returns a value with the extra methods that package remote needs to
@@ -51,7 +51,7 @@ type Urgency interface {
 	// Deadline returns when the sender of the message gives up, or zero.
 	Deadline() time.Time
 	// Seniority returns for how long the sender has tried to get the message handled.
-	Seniority() delay.Seniority
+	Seniority() fair.Seniority
 	// Background returns nil for a client's message. For other work, it returns a channel that is closed once a
 	// client waits for the same entity.
 	Background() <-chan struct{}

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/base/fakedns"
+	"writ/base/testutil"
 )
 
 func post(ctx context.Context, base http.RoundTripper, url string) error {
@@ -30,7 +30,7 @@ func TestARequestLeavesASilentAddress(t *testing.T) {
 	var arrived, silent atomic.Int32
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { arrived.Add(1) }))
 	defer server.Close()
-	fakedns.Serve(t, func() []string { return []string{"127.0.0.2", "127.0.0.1"} })
+	testutil.ServeDNS(t, func() []string { return []string{"127.0.0.2", "127.0.0.1"} })
 	// The caller's own dialer makes all connections. The first address does not answer, and net/http would wait for it.
 	dialer := &net.Dialer{ControlContext: func(ctx context.Context, _, address string, _ syscall.RawConn) error {
 		if strings.HasPrefix(address, "127.0.0.2:") {

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 )
 
 // maxTries limits how often a request is offered to a server that does not process it.
@@ -53,10 +53,10 @@ func (t Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 		wait := time.Millisecond // for net/http to retire the connection
 		if !r.diverted {
 			refusals++
-			wait = pause.Nth(refusals, 5*time.Millisecond, time.Second)
+			wait = syncutil.Backoff(refusals, 5*time.Millisecond, time.Second)
 		}
 		canResend := !hasBody(request) || request.GetBody != nil || r.bodyKept
-		if refusals == maxTries || r.deadEnd || !canResend || !pause.For(request.Context(), wait) {
+		if refusals == maxTries || r.deadEnd || !canResend || !syncutil.Sleep(request.Context(), wait) {
 			if r.diverted && hasBody(request) && request.GetBody == nil {
 				_ = body.Close()
 			}

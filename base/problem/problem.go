@@ -12,8 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/base/plural"
-	"writ/base/truncate"
+	"writ/base/textutil"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -30,7 +29,7 @@ func New(code string, subject *writv1.Subject, format string, args ...any) *writ
 	c := catalog[code]
 	return &writv1.Problem{
 		Code: code, Severity: c.severity, Subject: subject, Runbook: runbook + c.entry,
-		Message: truncate.UTF8(fmt.Sprintf(format, args...), maxMessageBytes),
+		Message: textutil.Truncate(fmt.Sprintf(format, args...), maxMessageBytes),
 	}
 }
 
@@ -147,7 +146,7 @@ func title(p *writv1.Problem, count uint64) string {
 	return placeholder.ReplaceAllStringFunc(cmp.Or(catalog[p.GetCode()].title, p.GetCode()), func(name string) string {
 		name = strings.Trim(name, "{}")
 		if noun, counted := strings.CutPrefix(name, "n "); counted {
-			return plural.Count(count, noun)
+			return textutil.Count(count, noun)
 		}
 		return cmp.Or(names[name], "others")
 	})

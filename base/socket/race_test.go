@@ -15,10 +15,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"writ/base/fakedns"
-	"writ/base/pause"
 	"writ/base/socket"
-	"writ/base/wait"
+	"writ/base/syncutil"
+	"writ/base/testutil"
 )
 
 const never = time.Hour
@@ -31,7 +30,7 @@ func (numbered) Close() error { return nil }
 func takes(times ...time.Duration) func(context.Context, int) (numbered, error) {
 	return func(ctx context.Context, i int) (numbered, error) {
 		d := times[min(i, len(times)-1)]
-		if !pause.For(ctx, d.Abs()) || d < 0 {
+		if !syncutil.Sleep(ctx, d.Abs()) || d < 0 {
 			return -1, errors.New("failed")
 		}
 		return numbered(i), nil
@@ -70,7 +69,7 @@ func TestRaceAndHedge(t *testing.T) {
 
 func TestEveryAddressOfANameIsRaced(t *testing.T) {
 	all := []string{"127.0.0.1", "127.0.0.2", "::1"}
-	fakedns.Serve(t, func() []string { return all })
+	testutil.ServeDNS(t, func() []string { return all })
 	for _, alive := range all {
 		conn, err := socket.Dialer{Connect: func(ctx context.Context, _, address string) (net.Conn, error) {
 			if address != net.JoinHostPort(alive, "1") {
@@ -90,7 +89,7 @@ func TestEveryAddressOfANameIsRaced(t *testing.T) {
 func TestResolverDoesNotWaitForASlowNameServer(t *testing.T) {
 	var address atomic.Value
 	answers := make(chan struct{})
-	fakedns.Serve(t, func() []string {
+	testutil.ServeDNS(t, func() []string {
 		if address.Load() == "127.0.0.2" {
 			<-answers
 		}
@@ -110,11 +109,11 @@ func TestResolverDoesNotWaitForASlowNameServer(t *testing.T) {
 		t.Fatal("the previous answer does not stand in")
 	}
 	close(answers)
-	wait.Until(t, "the new address", func() bool { return is("127.0.0.2") })
+	testutil.WaitUntil(t, "the new address", func() bool { return is("127.0.0.2") })
 }
 
 func TestARetryBeginsWithAnotherAddress(t *testing.T) {
-	fakedns.Serve(t, func() []string { return []string{"127.0.0.1", "127.0.0.2"} })
+	testutil.ServeDNS(t, func() []string { return []string{"127.0.0.1", "127.0.0.2"} })
 	begun := map[string]bool{}
 	for first := range 2 {
 		_, err := socket.Dialer{First: first, Delay: never, Connect: func(_ context.Context, _, address string) (net.Conn, error) {

@@ -5,7 +5,7 @@ import (
 	"context"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 )
 
 // The budget of a node under full load is the time of one worker: on average, at most one step of background work runs at
@@ -169,7 +169,7 @@ func (r *Runner) Account(ctx context.Context, name string, step Result) error {
 
 // wait pauses, but lets finite work continue when the clients have gone.
 func (r *Runner) wait(ctx context.Context, class Class, d time.Duration) error {
-	for ; d > 0 && pause.For(ctx, min(d, time.Second)); d -= time.Second {
+	for ; d > 0 && syncutil.Sleep(ctx, min(d, time.Second)); d -= time.Second {
 		if class.policy().finite() && !r.Busy() {
 			break
 		}
@@ -230,7 +230,7 @@ func (r *Runner) yieldCommands(ctx context.Context, sent int, took time.Duration
 		if commands < fullCalls {
 			perSecond = max(perSecond, float64(sent)/took.Seconds()*(fullCalls/commands-1))
 		}
-		pause.For(ctx, min(time.Duration(owed/perSecond*float64(time.Second)), measureEvery))
+		syncutil.Sleep(ctx, min(time.Duration(owed/perSecond*float64(time.Second)), measureEvery))
 		owed -= perSecond * measureEvery.Seconds()
 	}
 }

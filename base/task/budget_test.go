@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/base/system"
 	"writ/base/task"
 )
@@ -32,7 +32,7 @@ func newNode(callsPerSecond uint64) *node {
 
 func (n *node) every(interval time.Duration, do func()) {
 	n.workers = append(n.workers, func(ctx context.Context) {
-		for pause.For(ctx, interval) {
+		for syncutil.Sleep(ctx, interval) {
 			do()
 		}
 	})
@@ -44,7 +44,7 @@ func (n *node) add(tasks int, name string, class task.Class, took time.Duration)
 		n.workers = append(n.workers, func(ctx context.Context) {
 			task.Run(ctx, n.Runner, task.Task[int]{Name: name, Step: func(ctx context.Context, _ int) (int, task.Result, error) {
 				items := n.Batch(name, 256)
-				pause.For(ctx, took)
+				syncutil.Sleep(ctx, took)
 				return 0, task.Result{Class: class, Items: items, Took: took}, nil
 			}})
 		})
@@ -282,7 +282,7 @@ func TestCommandsFollowTheLoad(t *testing.T) {
 			n := newNode(others.commands)
 			n.every(100*time.Millisecond, func() { n.CountReads(others.reads / 10) })
 			n.workers = append(n.workers, func(ctx context.Context) {
-				pause.For(ctx, step) // between the clients' calls
+				syncutil.Sleep(ctx, step) // between the clients' calls
 				task.Run(ctx, n.Runner, task.Task[int]{Name: "job", Step: func(context.Context, int) (int, task.Result, error) {
 					<-time.After(100 * time.Millisecond)
 					n.CountCalls(1000)

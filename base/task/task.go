@@ -17,7 +17,7 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/base/system"
 	"writ/sharding/shardmap"
 )
@@ -177,7 +177,7 @@ func (t Task[P]) rest(ctx context.Context, d time.Duration) {
 		over = time.After(d)
 	}
 	if t.MinRest > 0 {
-		pause.For(ctx, min(d, t.MinRest))
+		syncutil.Sleep(ctx, min(d, t.MinRest))
 	}
 	select {
 	case <-over:

@@ -16,9 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"writ/base/advice"
 	"writ/connectors"
-	"writ/connectors/internal/expiry"
+	"writ/connectors/internal/web"
 )
 
 func (p *producer) Check(ctx context.Context) error {
@@ -29,7 +28,7 @@ func (p *producer) Check(ctx context.Context) error {
 // topic's name may contain a placeholder whose value is not known in advance, such as {date}. Any one
 // writable topic that matches the rest of the name is then enough. CheckSamples creates no topic.
 func (p *producer) CheckSamples(ctx context.Context, samples []connectors.Event) error {
-	expiry.Check(ctx, p.Certificates, p.secrets)
+	web.CheckExpiry(ctx, p.Certificates, p.secrets)
 	client, err := p.ready()
 	if err != nil {
 		return err
@@ -129,7 +128,7 @@ const useAppendTime = "set the topic's message.timestamp.type to LogAppendTime"
 
 // warnOfTimestamps tells an operator if a topic would delete or refuse the events of a delayed sink.
 func (p *producer) warnOfTimestamps(ctx context.Context, client *kgo.Client, topic string) {
-	warn := advice.Listener(ctx)
+	warn := connectors.AdviceListener(ctx)
 	if warn == nil || !p.eventTimes {
 		return
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/connectors"
 )
 
@@ -49,7 +49,7 @@ type sample struct {
 
 // run takes samples until ctx ends or one is fatal. It drops other samples while the channel is full.
 func (s *sampler) run(ctx context.Context, samples chan<- sample) {
-	for pause.For(ctx, sampleInterval) {
+	for syncutil.Sleep(ctx, sampleInterval) {
 		got := s.take(ctx)
 		if got.fatal != nil {
 			select {

@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/connectors"
 	"writ/test/servers"
 )
@@ -122,13 +122,13 @@ func TestEmptyFetches(t *testing.T) {
 			answerEmpty(cluster, &empty, tc.throttle, tc.batches)
 			o := observe(t, cluster, func() {})
 			if !tc.atTheEnd {
-				wait.Until(t, "three samples", func() bool { return o.idle.Load() >= 3 })
+				testutil.WaitUntil(t, "three samples", func() bool { return o.idle.Load() >= 3 })
 				if o.caughtUp.Load() > 0 || o.remaining.Load() != 1 {
 					t.Fatalf("it has caught up %d times, and %d records remain", o.caughtUp.Load(), o.remaining.Load())
 				}
 				empty.Store(false)
 			}
-			wait.Until(t, "the end", func() bool { return o.caughtUp.Load() > 0 && o.remaining.Load() == 0 })
+			testutil.WaitUntil(t, "the end", func() bool { return o.caughtUp.Load() > 0 && o.remaining.Load() == 0 })
 		})
 	}
 }
@@ -140,7 +140,7 @@ func TestBusyTopicCatchesUp(t *testing.T) {
 	o := observe(t, cluster, func() {
 		producer.ProduceSync(t.Context(), &kgo.Record{Topic: "in"})
 	})
-	wait.Until(t, "catching up twice", func() bool { return o.caughtUp.Load() >= 2 })
+	testutil.WaitUntil(t, "catching up twice", func() bool { return o.caughtUp.Load() >= 2 })
 }
 
 // deafListener leaves its new connections unanswered while the flag is set.
@@ -179,12 +179,12 @@ func TestUnreachableBrokerStopsNoOther(t *testing.T) {
 
 	deaf.Store(true)
 	o := observe(t, cluster, func() {})
-	wait.Until(t, "the record of the other broker", func() bool { return o.records.Load() == 1 })
+	testutil.WaitUntil(t, "the record of the other broker", func() bool { return o.records.Load() == 1 })
 	if failure := fmt.Sprint(o.failure.Load()); !strings.Contains(failure, "in/1 at broker 1") || o.caughtUp.Load() > 0 {
 		t.Errorf("it has caught up %d times, with the failure %s", o.caughtUp.Load(), failure)
 	}
 	deaf.Store(false)
-	wait.Until(t, "the recovery", func() bool { return o.caughtUp.Load() > 0 && o.failure.Load() == "<nil>" })
+	testutil.WaitUntil(t, "the recovery", func() bool { return o.caughtUp.Load() > 0 && o.failure.Load() == "<nil>" })
 	if n := o.records.Load(); n != 2 {
 		t.Errorf("it has read %d records", n)
 	}

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/base/plaintext"
+	"writ/base/credential"
 )
 
 // login implements [smtp.Auth] with a mechanism that the server offers.
@@ -22,7 +22,7 @@ type login struct {
 func (l *login) Start(server *smtp.ServerInfo) (mechanism string, initial []byte, err error) {
 	offered := strings.Fields(strings.ToUpper(strings.Join(server.Auth, " ")))
 	switch {
-	case !server.TLS && !l.insecure && !plaintext.IsLoopback(server.Name):
+	case !server.TLS && !l.insecure && !credential.IsLoopback(server.Name):
 		return "", nil, errors.New(`credentials are not sent over an unencrypted connection: set "tls"`)
 	case l.token && slices.Contains(offered, "XOAUTH2"):
 		// With XOAUTH2, the server sends a challenge only to report an error. The client must acknowledge it

@@ -18,8 +18,7 @@ import (
 	"time"
 
 	"writ/connectors"
-	"writ/connectors/internal/expiry"
-	"writ/connectors/internal/oauth"
+	"writ/connectors/internal/web"
 )
 
 const (
@@ -41,7 +40,7 @@ type mailer struct {
 	TLS         string              `json:"tls"`
 	User        string              `json:"user"`
 	Password    connectors.Secret   `json:"password"`
-	OAuth       *oauth.Client       `json:"oauth"`
+	OAuth       *web.OAuthClient    `json:"oauth"`
 	Unknown     string              `json:"unknown"`
 	Repeats     *int                `json:"repeats"`
 	RepeatAfter connectors.Duration `json:"repeat_after"`
@@ -125,7 +124,7 @@ func (m *mailer) Send(ctx context.Context, events []connectors.Event) (results [
 
 // Check logs in, and tests the sender and the configured recipients. It sends no mail.
 func (m *mailer) Check(ctx context.Context) error {
-	expiry.Check(ctx, m.Certificates, m.secrets)
+	web.CheckExpiry(ctx, m.Certificates, m.secrets)
 	return m.session(ctx, func(c *client) error {
 		if err := c.Mail(path(m.From[0])); err != nil {
 			return fmt.Errorf("sender %s: %w", m.From[0].Address, err)

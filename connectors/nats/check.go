@@ -11,7 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"writ/connectors/internal/expiry"
+	"writ/connectors/internal/web"
 )
 
 // queryTimeout limits how long Check waits for each answer from the NATS server. It is needed because the
@@ -22,7 +22,7 @@ const queryTimeout = 3 * time.Second
 // nothing to the subject, because subscribers would see it. It skips tests for which the user lacks
 // permission.
 func (p *publisher) Check(ctx context.Context) error {
-	expiry.Check(ctx, p.Certificates, p.secrets)
+	web.CheckExpiry(ctx, p.Certificates, p.secrets)
 	conn, err := p.connect(ctx)
 	if err != nil {
 		return err

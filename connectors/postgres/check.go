@@ -12,7 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"writ/connectors/internal/expiry"
+	"writ/connectors/internal/web"
 )
 
 // checkSQL asks whether the server is read-only, and whether the user may create a table in
@@ -69,7 +69,7 @@ func (w *writer) checkExpiry(ctx context.Context) {
 	inURL, _ := url.PathUnescape(found[1])
 	file := cmp.Or(inURL, found[2], found[3])
 	if text, err := os.ReadFile(file); err == nil {
-		expiry.CheckPEM(ctx, text, w.URL)
+		web.CheckExpiryOfPEM(ctx, text, w.URL)
 	}
 }
 

@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"writ/base/credential"
 	"writ/base/pgdial"
-	"writ/base/plaintext"
 	"writ/connectors"
 )
 
@@ -42,7 +42,7 @@ func exposure(p *connectors.Plaintext, config *pgxpool.Config) (err error) {
 	}
 	first := &pgconn.FallbackConfig{Host: config.ConnConfig.Host, TLSConfig: config.ConnConfig.TLSConfig}
 	for _, host := range append(slices.Clip(config.ConnConfig.Fallbacks), first) {
-		if network, _ := pgconn.NetworkAddress(host.Host, host.Port); network != "unix" && !plaintext.Verifies(host.TLSConfig) {
+		if network, _ := pgconn.NetworkAddress(host.Host, host.Port); network != "unix" && !credential.Verifies(host.TLSConfig) {
 			err = cmp.Or(err, p.CheckHost(host.Host, `add sslmode=verify-full to the connection string in the secret of "url"`))
 		}
 	}

@@ -9,8 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"writ/base/pause"
 	"writ/base/pgdial"
+	"writ/base/syncutil"
 	"writ/connectors"
 )
 
@@ -208,7 +208,7 @@ func (r *reader) Read(ctx context.Context, positions map[string]string, take fun
 			return err
 		}
 		c.reportRemaining(ctx)
-		if len(records) == 0 && !pause.For(ctx, pollEvery) {
+		if len(records) == 0 && !syncutil.Sleep(ctx, pollEvery) {
 			return errors.Join(held, ctx.Err())
 		}
 	}

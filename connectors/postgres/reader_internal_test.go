@@ -12,7 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/connectors"
 	"writ/test/servers"
 )
@@ -310,7 +310,7 @@ func restoredDump(o *outbox) {
 		_, err := o.read()
 		read <- err
 	}()
-	wait.Until(o.t, "the reader waits", func() bool { return len(o.run("select pid from pg_locks where not granted")) > 0 })
+	testutil.WaitUntil(o.t, "the reader waits", func() bool { return len(o.run("select pid from pg_locks where not granted")) > 0 })
 	truncate("commit")
 	if err := <-read; !errors.Is(err, connectors.ErrStopped) || !strings.Contains(err.Error(), "reloaded") {
 		o.t.Fatalf("after a truncation: %v", err)
@@ -570,7 +570,7 @@ func migration(o *outbox) {
 		_, err := o.read()
 		read <- err
 	}()
-	wait.Until(o.t, "the reader waits", func() bool { return len(o.run("select pid from pg_locks where not granted")) > 0 })
+	testutil.WaitUntil(o.t, "the reader waits", func() bool { return len(o.run("select pid from pg_locks where not granted")) > 0 })
 	migrate("commit")
 	o.must(<-read)
 	o.add(1, "2")

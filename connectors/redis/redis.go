@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"writ/connectors"
-	"writ/connectors/internal/expiry"
+	"writ/connectors/internal/web"
 )
 
 // script is the Lua script that adds an event to a stream, unless the stored position of the event's lane
@@ -230,7 +230,7 @@ func lanesKey(stream string) string { return "writ:lanes:{" + stream + "}" }
 
 // Check logs in and tests the commands that Send needs.
 func (a *adder) Check(ctx context.Context) error {
-	expiry.Check(ctx, a.Certificates, a.secrets)
+	web.CheckExpiry(ctx, a.Certificates, a.secrets)
 	c, err := a.dial(ctx)
 	if err != nil {
 		return err

@@ -13,7 +13,6 @@ import (
 	"strings"
 	"time"
 
-	"writ/base/signtime"
 	"writ/connectors"
 	"writ/connectors/internal/web"
 )
@@ -105,7 +104,7 @@ func (s *sender) Send(ctx context.Context, events []connectors.Event) []connecto
 		if e.IdempotencyKey != "" {
 			r.Header.Set(connectors.KeyHeader, e.IdempotencyKey)
 		}
-		sign(r.Header, keys, e.ID, body, signtime.Now(ctx))
+		sign(r.Header, keys, e.ID, body, connectors.SigningTime(ctx))
 		reply, failure := s.Do(r)
 		if reply == nil {
 			return failure

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/actors/apps/sinkfunc"
+	"writ/actors/apps/manifest"
 	"writ/base/workerproto"
 )
 
@@ -21,7 +21,7 @@ type attempt func(workerproto.FunctionCall) workerproto.Result
 
 func TestGoRecipe(t *testing.T) {
 	check(t, "stripe", func(url string) attempt {
-		function := sinkfunc.Function(ChargeWithStripe(url, "sk_test_dummy")).Spec()
+		function := manifest.SinkFunction(ChargeWithStripe(url, "sk_test_dummy")).Spec()
 		return func(call workerproto.FunctionCall) workerproto.Result {
 			result, _ := function.Run(t.Context(), call, nil)
 			return result

@@ -16,7 +16,6 @@ import (
 	"github.com/klauspost/compress/s2"
 	bolt "go.etcd.io/bbolt"
 
-	"writ/base/durable"
 	"writ/base/system"
 	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/codec"
@@ -47,7 +46,7 @@ func Downgrade(path string) error {
 	if err = errors.Join(err, from.File.Close()); err != nil {
 		return err
 	}
-	return cmp.Or(system.Rename(temp, path), durable.SyncDir(filepath.Dir(path)))
+	return cmp.Or(system.Rename(temp, path), system.SyncDir(filepath.Dir(path)))
 }
 
 func write(tx *bolt.Tx, from *shardfile.Opened) error {

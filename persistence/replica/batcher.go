@@ -12,8 +12,8 @@ import (
 	"writ/actors/entity"
 	"writ/base/fault"
 	"writ/base/format"
+	"writ/base/syncutil"
 	"writ/persistence"
-	"writ/persistence/replica/internal/syncutil"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

@@ -12,12 +12,11 @@ import (
 	"time"
 
 	"writ/base/fault"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/base/system"
 	"writ/persistence"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/raftlog"
-	"writ/persistence/replica/internal/syncutil"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
@@ -151,7 +150,7 @@ func (h *Host) openChild(c ShardConfig, from *childFile, campaign bool) error {
 func (g *group) campaignEarly() {
 	for until := time.Now().Add(campaignLimit); g.view().Leader.Node == "" && time.Now().Before(until); {
 		g.do((*consensus.Core).CampaignIfNew)
-		if !pause.For(g.ctx, campaignInterval) {
+		if !syncutil.Sleep(g.ctx, campaignInterval) {
 			return
 		}
 	}

@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"writ/base/syncutil"
 	"writ/persistence/consensus"
-	"writ/persistence/replica/internal/syncutil"
 	"writ/persistence/replica/internal/transport"
 )
 

@@ -8,11 +8,10 @@ import (
 	"os"
 	"path/filepath"
 
-	"writ/base/durable"
+	"writ/base/syncutil"
 	"writ/base/system"
 	"writ/persistence"
 	"writ/persistence/replica/internal/raftlog"
-	"writ/persistence/replica/internal/syncutil"
 )
 
 // A replica has diverged if it has committed entries that its leader lacks, because an older copy of a data directory
@@ -81,7 +80,7 @@ func (g *group) keep(state, name string) error {
 	for n := 1; dir == "" || fileExists(filepath.Join(dir, state)); n++ {
 		dir = filepath.Join(h.config.Dir, fmt.Sprintf(divergedDirs, n))
 	}
-	err := cmp.Or(durable.MkdirAll(filepath.Join(dir, logDir), 0o750), durable.MkdirAll(filepath.Join(dir, shardsDir), 0o750))
+	err := cmp.Or(system.MkdirAllSynced(filepath.Join(dir, logDir), 0o750), system.MkdirAllSynced(filepath.Join(dir, shardsDir), 0o750))
 	if err == nil {
 		err = h.keepLogs(g.log, dir)
 	}
@@ -115,7 +114,7 @@ func (h *Host) keepLogs(log *raftlog.Log, dir string) error {
 		logs = append(logs, m.log)
 	}
 	if identity, err := os.ReadFile(filepath.Join(h.config.Dir, identityFile)); err == nil {
-		if err := durable.WriteFile(filepath.Join(dir, identityFile), identity, 0o640); err != nil {
+		if err := system.WriteFileSynced(filepath.Join(dir, identityFile), identity, 0o640); err != nil {
 			return err
 		}
 	}
@@ -134,7 +133,7 @@ func (h *Host) keepLogs(log *raftlog.Log, dir string) error {
 
 // move renames a file or a directory durably. It copies what is on another file system.
 func move(from, to string) error {
-	if err := durable.MkdirAll(filepath.Dir(to), 0o750); err != nil {
+	if err := system.MkdirAllSynced(filepath.Dir(to), 0o750); err != nil {
 		return err
 	}
 	if os.Rename(from, to) != nil {
@@ -142,10 +141,10 @@ func move(from, to string) error {
 			return errors.Join(err, os.RemoveAll(to))
 		}
 	}
-	if err := durable.SyncDir(filepath.Dir(to)); err != nil {
+	if err := system.SyncDir(filepath.Dir(to)); err != nil {
 		return err
 	}
-	return cmp.Or(system.RemoveAll(from), durable.SyncDir(filepath.Dir(from)))
+	return cmp.Or(system.RemoveAll(from), system.SyncDir(filepath.Dir(from)))
 }
 
 func copyDurably(from, to string) error {
@@ -160,11 +159,11 @@ func copyDurably(from, to string) error {
 		}
 		return errors.Join(file.Sync(), file.Close())
 	}
-	err = durable.MkdirAll(to, 0o750)
+	err = system.MkdirAllSynced(to, 0o750)
 	for _, e := range entries {
 		if err == nil {
 			err = copyDurably(filepath.Join(from, e.Name()), filepath.Join(to, e.Name()))
 		}
 	}
-	return cmp.Or(err, durable.SyncDir(to))
+	return cmp.Or(err, system.SyncDir(to))
 }

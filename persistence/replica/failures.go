@@ -7,11 +7,10 @@ import (
 	"sync"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/base/system"
 	"writ/persistence"
 	"writ/persistence/replica/internal/raftlog"
-	"writ/persistence/replica/internal/syncutil"
 )
 
 const (
@@ -120,7 +119,7 @@ func (r *Replica) stopped() bool { return r.closed.Load() && r.ended.Load() }
 // askForRestart makes [Host.NeedsRestart] true if the replica stays unable to close. It first notes that in the log, so
 // that a file on which the next process hangs too cannot keep the node's other shards restarting.
 func (r *Replica) askForRestart() {
-	if !pause.For(r.host.ctx, stuckAfter) || r.stopped() || r.host.Replica(r.key.Shard) != r {
+	if !syncutil.Sleep(r.host.ctx, stuckAfter) || r.stopped() || r.host.Replica(r.key.Shard) != r {
 		return
 	}
 	if last := r.log.Value(stableRestart); len(last) == 8 && time.Since(time.Unix(int64(binary.BigEndian.Uint64(last)), 0)).Abs() < restartInterval {

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/persistence/consensus"
 )
 
@@ -24,7 +24,7 @@ const (
 func (h *Host) watchPeers() {
 	var commits uint64
 	w := &h.rollbackDetector
-	for rounds := 0; pause.For(h.ctx, peersInterval) && !h.LogFailed(); {
+	for rounds := 0; syncutil.Sleep(h.ctx, peersInterval) && !h.LogFailed(); {
 		if m := h.openedMeta(); m != nil {
 			w.spread(m.members.Load().All())
 		}

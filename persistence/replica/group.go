@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"writ/base/syncutil"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/raftlog"
-	"writ/persistence/replica/internal/syncutil"
 	"writ/persistence/replica/internal/transport"
 	"writ/sharding"
 )

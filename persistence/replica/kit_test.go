@@ -18,7 +18,7 @@ import (
 	"writ/actors/entity"
 	"writ/base/format"
 	"writ/base/socket"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/persistence/consensus"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
@@ -268,7 +268,7 @@ func (c *cluster) reopen(node string) *Replica {
 	return h.Replica(0)
 }
 
-var eventually = wait.Until
+var eventually = testutil.WaitUntil
 
 // propose proposes a record and waits for its outcome.
 func propose(l *Leadership, rec *recordv1.Record) error {

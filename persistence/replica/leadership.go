@@ -9,7 +9,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/fault"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/persistence/consensus"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -122,7 +122,7 @@ func (r *Replica) runLeaderships() {
 		}
 		if err := r.startTerm(role.Term); err != nil {
 			r.logger.Debug("term start", slog.Any("error", err))
-			pause.For(r.ctx, retryTermStart)
+			syncutil.Sleep(r.ctx, retryTermStart)
 			continue
 		}
 		r.lead(role.Term)

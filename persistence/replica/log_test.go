@@ -15,9 +15,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"writ/base/syncutil"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/raftlog"
-	"writ/persistence/replica/internal/syncutil"
 	"writ/test/helpers/virtual"
 )
 

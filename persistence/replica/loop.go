@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"writ/base/fault"
+	"writ/base/syncutil"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/raftlog"
-	"writ/persistence/replica/internal/syncutil"
 	"writ/persistence/replica/internal/transport"
 )
 

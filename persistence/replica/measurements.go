@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/persistence/replica/internal/syncutil"
+	"writ/base/syncutil"
 )
 
 // Measurements describe how fast a node's groups have been served since the last [Host.TakeMeasurements].

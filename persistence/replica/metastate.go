@@ -19,13 +19,12 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/base/durable"
 	"writ/base/format"
-	"writ/base/metachange"
+	"writ/base/metastate"
+	"writ/base/syncutil"
 	"writ/base/system"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/raftlog"
-	"writ/persistence/replica/internal/syncutil"
 	"writ/persistence/replica/internal/transport"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -44,8 +43,8 @@ type metaState struct {
 func (m *Meta) apply(e consensus.Entry) (results []error, err error) {
 	next := &metaState{consensus.Snapshot{Index: e.Index, Term: e.Term, Configuration: *m.members.Load()}, m.State()}
 	if e.Kind == consensus.KindCommand {
-		next.content, err = metachange.Apply(next.content, e.Data)
-		if errors.Is(err, metachange.ErrOutdated) {
+		next.content, err = metastate.ApplyChange(next.content, e.Data)
+		if errors.Is(err, metastate.ErrOutdated) {
 			results, err = []error{err}, nil
 		}
 		if err = cmp.Or(err, formatOf(next.content)); err != nil {
@@ -141,11 +140,11 @@ func (m *Meta) save(s *metaState) error {
 	dir := filepath.Join(m.dir, fmt.Sprintf("%d-%d-%d", s.Term, s.Index, time.Now().UnixMilli()))
 	temp := dir + unfinished
 	if err := cmp.Or(
-		durable.MkdirAll(temp, 0o750), writeSynced(filepath.Join(temp, stateFile), encoded), writeSynced(filepath.Join(temp, headerFile), header), durable.SyncDir(temp),
+		system.MkdirAllSynced(temp, 0o750), writeSynced(filepath.Join(temp, stateFile), encoded), writeSynced(filepath.Join(temp, headerFile), header), system.SyncDir(temp),
 	); err != nil {
 		return errors.Join(err, os.RemoveAll(temp))
 	}
-	if err := cmp.Or(system.Rename(temp, dir), durable.SyncDir(m.dir)); err != nil {
+	if err := cmp.Or(system.Rename(temp, dir), system.SyncDir(m.dir)); err != nil {
 		return err
 	}
 	m.saved.Store(s.Index)

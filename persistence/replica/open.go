@@ -8,13 +8,11 @@ import (
 	"slices"
 	"time"
 
-	"writ/base/durable"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/base/system"
 	"writ/persistence"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/raftlog"
-	"writ/persistence/replica/internal/syncutil"
 )
 
 // ErrDropped means that this node has deleted the replica with the requested replica generation. The caller
@@ -63,7 +61,7 @@ func (r *Replica) open() error {
 		r.watchLeader(func(now consensus.Role) { r.host.config.OnLeader(r.key.Shard, now.Leader.Node, r.key.Epoch, now.Term) })
 	})
 	r.spawn(func() {
-		for pause.For(r.ctx, spread(copyLife/4)) {
+		for syncutil.Sleep(r.ctx, spread(copyLife/4)) {
 			r.copies.sweep()
 		}
 	})
@@ -98,7 +96,7 @@ func (r *Replica) openStore() error {
 		}
 		// The file's name must be durable before the replica votes or trims its log. A split has just renamed it,
 		// or an earlier process may have ended between a rename and its sync.
-		if err := durable.SyncDir(filepath.Dir(config.Path)); err != nil {
+		if err := system.SyncDir(filepath.Dir(config.Path)); err != nil {
 			return err
 		}
 		config.QuickOpen = r.host.quickOpen(r.key)

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/base/durable"
+	"writ/base/system"
 )
 
 const (
@@ -35,5 +35,5 @@ func (h *Host) notePossibleLoss(reason string) error {
 		return err
 	}
 	text := strings.Join(append(reasons, reason), "\n") + "\n"
-	return durable.WriteFile(filepath.Join(h.config.Dir, PossibleLossFile), []byte(text), 0o640)
+	return system.WriteFileSynced(filepath.Join(h.config.Dir, PossibleLossFile), []byte(text), 0o640)
 }

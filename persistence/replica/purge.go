@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/persistence/replica/internal/raftlog"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -106,7 +106,7 @@ func (h *Host) purge(ctx context.Context, waits []*nodev1.LogWait, patience time
 		case time.Now().After(end):
 			return waits, nil
 		}
-		pause.For(ctx, pause.Nth(round, trimPoll, pollWait/4))
+		syncutil.Sleep(ctx, syncutil.Backoff(round, trimPoll, pollWait/4))
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/format"
-	"writ/persistence/replica/internal/syncutil"
+	"writ/base/syncutil"
 	"writ/test/helpers/virtual"
 )
 

@@ -6,8 +6,7 @@ import (
 	"log/slog"
 	"time"
 
-	"writ/base/pause"
-	"writ/persistence/replica/internal/syncutil"
+	"writ/base/syncutil"
 )
 
 // This file limits how long data stays in the Raft log. Without this limit, old data could stay for two
@@ -110,7 +109,7 @@ func (r *Replica) dropBefore(ctx context.Context, index uint64, wait time.Durati
 	defer cancel()
 	defer context.AfterFunc(r.ctx, cancel)()
 	for !r.trimBefore(index) {
-		if !pause.For(ctx, trimPoll) {
+		if !syncutil.Sleep(ctx, trimPoll) {
 			return !r.log.HoldsBefore(r.trimTarget(index))
 		}
 	}

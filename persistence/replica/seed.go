@@ -6,12 +6,11 @@ import (
 	"path/filepath"
 	"strconv"
 
-	"writ/base/durable"
+	"writ/base/syncutil"
 	"writ/base/system"
 	"writ/persistence"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/raftlog"
-	"writ/persistence/replica/internal/syncutil"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -49,7 +48,7 @@ func Seed(dir string, self Server, state *nodev1.MetaState, files []string) erro
 		alone := consensus.Configuration{Index: 1, Voters: []Server{self}}
 		return m.save(&metaState{consensus.Snapshot{Index: 1, Term: 1, Configuration: alone}, state})
 	})
-	return errors.Join(err, h.log.Close(), durable.SyncDir(filepath.Join(dir, shardsDir)))
+	return errors.Join(err, h.log.Close(), system.SyncDir(filepath.Join(dir, shardsDir)))
 }
 
 func (h *Host) seedShard(key raftlog.Key, file string) error {

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"writ/base/fault"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/base/system"
 	"writ/persistence"
 	"writ/persistence/consensus"
@@ -39,7 +39,7 @@ func (g *group) beginSending(to Server, term uint64) {
 		refused, err := g.sendSnapshot(to, term, refused)
 		if err != nil && g.ctx.Err() == nil {
 			g.host.transport.Warn("sending a snapshot failed; retrying", to.Node, fmt.Errorf("shard %d: %w", g.key.Shard, err))
-			pause.For(g.ctx, g.timing.ElectionTimeout)
+			syncutil.Sleep(g.ctx, g.timing.ElectionTimeout)
 		}
 		g.do(func(c *consensus.Core) {
 			delete(g.sending, to)
@@ -105,7 +105,7 @@ func (g *group) warnIfOutgrown(header transport.SnapshotHeader) {
 // keepLogOn makes another voter keep the entries after a snapshot until the context ends. If that voter became the
 // leader without them, the snapshot's receiver would need a second one.
 func (g *group) keepLogOn(ctx context.Context, voter Server, index uint64) {
-	for wait := time.Duration(0); pause.For(ctx, wait); wait = pinAfter / 3 {
+	for wait := time.Duration(0); syncutil.Sleep(ctx, wait); wait = pinAfter / 3 {
 		if g.hasOutgrown(index) {
 			return // the voter need not keep more than this replica does
 		}

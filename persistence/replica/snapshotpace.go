@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 )
 
 const (
@@ -73,7 +73,7 @@ func (p *snapshotPace) yield(ctx context.Context, bytes int) {
 	p.moved, p.free = p.moved+bytes, time.Now().Add(rest)
 	p.mu.Unlock()
 	if rest >= minRest {
-		pause.For(ctx, rest)
+		syncutil.Sleep(ctx, rest)
 	}
 }
 

@@ -12,10 +12,10 @@ import (
 	"github.com/cenkalti/backoff/v5"
 
 	"writ/base/fault"
+	"writ/base/syncutil"
 	"writ/base/task"
 	"writ/persistence"
 	"writ/persistence/consensus"
-	"writ/persistence/replica/internal/syncutil"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )

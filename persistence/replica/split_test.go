@@ -14,7 +14,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/fault"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/persistence"
 	"writ/persistence/replica/internal/raftlog"
 	recordv1 "writ/proto/writ/record/v1"
@@ -136,7 +136,7 @@ func (s *splitting) startWriters(n int) *writers {
 				if took := int64(time.Since(began)); took > w.longest.Load() {
 					w.longest.Store(took)
 				}
-				pause.For(s.t.Context(), 2*time.Millisecond)
+				syncutil.Sleep(s.t.Context(), 2*time.Millisecond)
 			}
 		})
 	}
@@ -155,7 +155,7 @@ func (s *splitting) create(id string) bool {
 			}
 			unknown = unknown || entity.ReasonOf(err) == entity.OutcomeUnknown
 		}
-		if !pause.For(s.t.Context(), time.Millisecond) {
+		if !syncutil.Sleep(s.t.Context(), time.Millisecond) {
 			return false
 		}
 	}

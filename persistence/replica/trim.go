@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/persistence/consensus"
 )
 
@@ -20,7 +20,7 @@ func (g *group) runTrimmer() {
 		select {
 		case <-g.log.Oversize():
 			g.trim(g.log.EntriesIn(g.timing.LogBytes / 2))
-			pause.For(g.ctx, boundPause)
+			syncutil.Sleep(g.ctx, boundPause)
 		case <-time.After(spread(g.timing.SnapshotInterval)):
 			if applied := g.applied.Load(); applied >= trimmed+g.timing.SnapshotThreshold {
 				trimmed = applied

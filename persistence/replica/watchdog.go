@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 )
 
 // busyFlushStalls is how many times Timing.FlushStall a flush may take on a disk that is saturated, but works.
@@ -36,7 +36,7 @@ func (h *Host) watchLog() {
 func (h *Host) watchGroups(slept time.Duration, appendingFor func() time.Duration) {
 	if stall := h.config.Timing.Stall; slept > stall/2 {
 		h.logger.Warn("the process was paused: it was stopped by a signal, or got no CPU time", slog.Duration("for", slept.Round(time.Millisecond)))
-		if !pause.For(h.ctx, stall/4) {
+		if !syncutil.Sleep(h.ctx, stall/4) {
 			return
 		}
 	}

@@ -10,8 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/base/durable"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/base/system"
 	"writ/persistence"
 )
@@ -57,7 +56,7 @@ func (p *writeProbe) result() (probed bool, err error) {
 func (h *Host) WriteProbe() (probed bool, err error) { return h.writeProbe.result() }
 
 func (h *Host) runWriteProbes() {
-	for pause.For(h.ctx, writeProbeInterval) {
+	for syncutil.Sleep(h.ctx, writeProbeInterval) {
 		_, failed := h.writeProbe.result()
 		if failed != nil || slices.ContainsFunc(h.Replicas(), func(r *Replica) bool { return r.failures.isDown() }) {
 			h.writeProbe.run(func() error { return writeAndReadBack(h.shardDir()) })
@@ -85,7 +84,7 @@ func writeAndReadBack(dir string) (err error) {
 	if err := system.SyncAndEvict(f); err != nil {
 		return err
 	}
-	if err := durable.SyncDir(dir); err != nil {
+	if err := system.SyncDir(dir); err != nil {
 		return err
 	}
 	stored := make([]byte, len(content))

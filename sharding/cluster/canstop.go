@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -34,7 +34,7 @@ func CheckStop(ctx context.Context, node string, view StopView) (*nodev1.StopChe
 		return nil, noSuchNode(view.State(), node)
 	}
 	c := stopCheck{node: node, earlier: collectReports(ctx, view.Reporter, nodes)}
-	if !pause.For(ctx, maxFollowerLag) {
+	if !syncutil.Sleep(ctx, maxFollowerLag) {
 		return nil, ctx.Err()
 	}
 	c.later = collectReports(ctx, view.Reporter, slices.Collect(maps.Keys(c.earlier)))

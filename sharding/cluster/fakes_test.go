@@ -19,7 +19,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/format"
-	"writ/base/metachange"
+	"writ/base/metastate"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/slowness"
 )
@@ -312,10 +312,10 @@ func (n *fakeNode) Update(_ context.Context, change func(*nodev1.MetaState) erro
 		if err := change(next); err != nil {
 			return err
 		}
-		command, err := metachange.Encode(n.w.state, next)
+		command, err := metastate.EncodeChange(n.w.state, next)
 		if command != nil {
 			n.w.commands = append(n.w.commands, len(command))
-			n.w.state, err = metachange.Apply(n.w.state, command)
+			n.w.state, err = metastate.ApplyChange(n.w.state, command)
 		}
 		return err
 	})

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/base/longlock"
+	"writ/base/syncutil"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -65,7 +65,7 @@ type Formation struct {
 	list     []string // sorted
 	listHash string   // hex
 	notice   *notice
-	stepping longlock.Mutex // held during a step, and during Init
+	stepping syncutil.LongMutex // held during a step, and during Init
 }
 
 // NewFormation validates the list of initial nodes and returns a Formation. It fails if the node has already

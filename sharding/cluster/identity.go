@@ -14,7 +14,6 @@ import (
 
 	"github.com/gofrs/flock"
 
-	"writ/base/durable"
 	"writ/base/format"
 	"writ/base/system"
 )
@@ -81,7 +80,7 @@ func OpenIdentity(dir, name string) (*Identity, error) {
 }
 
 func lockDir(dir string) (*Identity, error) {
-	if err := durable.MkdirAll(dir, 0o750); err != nil {
+	if err := system.MkdirAllSynced(dir, 0o750); err != nil {
 		return nil, dirError(dir, err)
 	}
 	lock := flock.New(filepath.Join(dir, identityLock))

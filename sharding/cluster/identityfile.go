@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"writ/base/durable"
 	"writ/base/system"
 )
 
@@ -40,7 +39,7 @@ func (id *Identity) write(r identityRecord) error {
 	if err := id.injectFault("before write"); err != nil {
 		return err
 	}
-	if err := durable.WriteFile(filepath.Join(id.dir, identityFile), b, 0o640); err != nil {
+	if err := system.WriteFileSynced(filepath.Join(id.dir, identityFile), b, 0o640); err != nil {
 		return dirError(id.dir, fmt.Errorf("write %s: %w", identityFile, err))
 	}
 	if err := id.injectFault("after write"); err != nil {

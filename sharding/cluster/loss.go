@@ -13,7 +13,6 @@ import (
 	"syscall"
 	"time"
 
-	"writ/base/durable"
 	"writ/base/system"
 )
 
@@ -107,7 +106,7 @@ func (id *Identity) moveToQuarantine() error {
 		return nil
 	}
 	to := filepath.Join(id.dir, r.Loss.Directory)
-	if err := durable.MkdirAll(to, 0o750); err != nil {
+	if err := system.MkdirAllSynced(to, 0o750); err != nil {
 		return dirError(id.dir, err)
 	}
 	if err := id.explain(to, r); err != nil {
@@ -118,7 +117,7 @@ func (id *Identity) moveToQuarantine() error {
 			return err
 		}
 	}
-	if err := errors.Join(durable.SyncDir(to), durable.SyncDir(id.dir)); err != nil {
+	if err := errors.Join(system.SyncDir(to), system.SyncDir(id.dir)); err != nil {
 		return dirError(id.dir, err)
 	}
 	incarnation, err := randomHex()
@@ -172,7 +171,7 @@ func (id *Identity) leave(from, to string) error {
 	}
 	// Sync the directory to make the operator's deletions durable. Otherwise the old log could reappear after
 	// a power failure, and be mistaken for the new incarnation's log.
-	if err := durable.SyncDir(from); err != nil {
+	if err := system.SyncDir(from); err != nil {
 		return dirError(id.dir, err)
 	}
 	return nil
@@ -194,7 +193,7 @@ func (id *Identity) explain(to string, r identityRecord) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(durable.WriteFile(filepath.Join(to, reasonFile), []byte(text), 0o640), durable.WriteFile(filepath.Join(to, identityFile), identity, 0o640))
+	return errors.Join(system.WriteFileSynced(filepath.Join(to, reasonFile), []byte(text), 0o640), system.WriteFileSynced(filepath.Join(to, identityFile), identity, 0o640))
 }
 
 // rejoined records that the cluster has admitted this node again, after the node lost its Raft log and became

@@ -13,7 +13,7 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 
-	"writ/base/longlock"
+	"writ/base/syncutil"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
 )
@@ -148,7 +148,7 @@ type pass struct {
 	local []*nodev1.ShardStatus
 	slow  bool // this node hands over its leaderships
 
-	choosing longlock.Mutex // see shed
+	choosing syncutil.LongMutex // see shed
 
 	mu       sync.Mutex
 	asked    map[string]func() *nodev1.ReportResponse
@@ -197,7 +197,7 @@ func (p *pass) report(node string) *nodev1.ReportResponse {
 	p.mu.Lock()
 	ask := p.asked[node]
 	if ask == nil {
-		ask = longlock.OnceValue(func() *nodev1.ReportResponse { return p.r.ask(p.ctx, node) })
+		ask = syncutil.OnceValue(func() *nodev1.ReportResponse { return p.r.ask(p.ctx, node) })
 		p.asked[node] = ask
 	}
 	p.mu.Unlock()

@@ -12,7 +12,6 @@ import (
 
 	"github.com/gofrs/flock"
 
-	"writ/base/durable"
 	"writ/base/system"
 )
 
@@ -87,7 +86,7 @@ func (r *Restoring) clear() error {
 			return dirError(dir, err)
 		}
 	}
-	if err := durable.MkdirAll(filepath.Join(dir, restoringDir), 0o750); err != nil {
+	if err := system.MkdirAllSynced(filepath.Join(dir, restoringDir), 0o750); err != nil {
 		return err
 	}
 	r.madeShards = os.Mkdir(filepath.Dir(r.Work), 0o750) == nil
@@ -116,14 +115,14 @@ func (r *Restoring) Withdraw() error {
 	if r.madeShards {
 		made = filepath.Dir(r.Work)
 	}
-	if err := errors.Join(os.RemoveAll(made), durable.SyncDir(filepath.Dir(made))); err != nil {
+	if err := errors.Join(os.RemoveAll(made), system.SyncDir(filepath.Dir(made))); err != nil {
 		return err
 	}
 	return r.unmark()
 }
 
 func (r *Restoring) unmark() error {
-	return errors.Join(os.RemoveAll(filepath.Join(r.id.dir, restoringDir)), durable.SyncDir(r.id.dir))
+	return errors.Join(os.RemoveAll(filepath.Join(r.id.dir, restoringDir)), system.SyncDir(r.id.dir))
 }
 
 // Close deletes Work and unlocks the data directory.

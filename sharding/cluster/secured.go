@@ -7,7 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"writ/base/durable"
+	"writ/base/system"
 )
 
 // securedFile exists in a data directory that has run with tokens. It is no part of the identity file, from which
@@ -30,7 +30,7 @@ func (id *Identity) NoteTokens() error {
 		return nil //nolint:nilerr // it is recorded already
 	}
 	const text = "This directory has run with tokens, so its node does not start without them.\n"
-	if err := durable.WriteFile(filepath.Join(id.dir, securedFile), []byte(text), 0o640); err != nil {
+	if err := system.WriteFileSynced(filepath.Join(id.dir, securedFile), []byte(text), 0o640); err != nil {
 		return dirError(id.dir, err)
 	}
 	return nil
@@ -41,5 +41,5 @@ func (id *Identity) ForgetTokens() error {
 	if err := os.Remove(filepath.Join(id.dir, securedFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return dirError(id.dir, err)
 	}
-	return durable.SyncDir(id.dir)
+	return system.SyncDir(id.dir)
 }

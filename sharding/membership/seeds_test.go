@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 )
 
 // balancer passes TCP connections on to an address.
@@ -46,7 +46,7 @@ func TestSeedsTellMembersFromBalancers(t *testing.T) {
 		t.Errorf("the balancer is %+v", s)
 	}
 	noError(t, front.Close())
-	wait.Until(t, "the balancer's silence", func() bool { return seed(front.Addr().String()).Confirmed })
+	testutil.WaitUntil(t, "the balancer's silence", func() bool { return seed(front.Addr().String()).Confirmed })
 }
 
 // With IPVS, a Service's address belongs to an interface of each machine, and still leads to other nodes.

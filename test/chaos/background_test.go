@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"writ/actors/client"
-	"writ/base/wait"
+	"writ/base/testutil"
 )
 
 // The tests of this file measure how much throughput background work takes from 64 clients.
@@ -97,7 +97,7 @@ func (r *rig) keepsThroughput(share float64, times int, work func()) {
 		got, expected, before = got+with*seconds, expected+(before+after)/2*seconds, after
 	}
 	r.t.Logf("the clients have kept %.2f of their throughput", got/expected)
-	if wait.Timed() && got < share*expected {
+	if testutil.Timed() && got < share*expected {
 		r.t.Errorf("want at least %.2f", share)
 	}
 }

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 )
 
 // Addrs are the addresses by which a node is reached from here, host:port.
@@ -62,7 +62,7 @@ type Network interface {
 const pollInterval = 50 * time.Millisecond
 
 func eventually(ctx context.Context, what string, check func(context.Context) error) error {
-	return wait.Poll(ctx, what, check)
+	return testutil.Poll(ctx, what, check)
 }
 
 // pause waits for d of real time, or until ctx ends: for the world outside this
@@ -80,7 +80,7 @@ func pause(ctx context.Context, d time.Duration) {
 type finalError struct{ err error }
 
 func (e *finalError) Error() string { return e.err.Error() }
-func (e *finalError) Unwrap() error { return &wait.FinalError{Err: e.err} }
+func (e *finalError) Unwrap() error { return &testutil.FinalError{Err: e.err} }
 
 // Endpoints returns the gRPC addresses of nodes.
 func Endpoints(v View, nodes ...string) []string {

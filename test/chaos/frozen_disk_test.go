@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -113,7 +113,7 @@ func TestProcessStop(t *testing.T) {
 		for i := range 32 {
 			sent = append(sent, send(fmt.Sprint(c.name, i)))
 		}
-		wait.AtMost(t, "the stop of a leader, "+c.name, r.stop(node), 10*time.Second)
+		testutil.AtMost(t, "the stop of a leader, "+c.name, r.stop(node), 10*time.Second)
 		r.awaitLog(node, c.logged)
 		for _, other := range paused {
 			must(t, r.cluster.Resume(other))

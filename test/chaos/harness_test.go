@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"writ/actors/client"
-	"writ/internal/tools/suite"
+	"writ/base/testutil"
 	accountv1 "writ/proto/writ/account/v1"
 	"writ/test/check"
 	"writ/test/helpers/secured"
@@ -42,7 +42,7 @@ func TestMain(m *testing.M) {
 		lanStandIn()
 		return
 	}
-	os.Exit(suite.Main(m, "chaos"))
+	os.Exit(testutil.RunSuite(m, "chaos"))
 }
 
 // beside is for a test that waits until something happens, however long that takes: it

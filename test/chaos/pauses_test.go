@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"writ/actors/client"
-	"writ/base/wait"
+	"writ/base/testutil"
 )
 
 // The tests of this file measure for how long shards do not answer. No round is left out: the limit applies to
@@ -35,7 +35,7 @@ func TestProcessPauses(t *testing.T) {
 	r.up(n.Nodes()...)
 	accounts := onePerShard(r.deposits(within(t, time.Minute), "probe-", 64))
 	stop := func(node string) error {
-		wait.AtMost(t, "the stop of "+node, r.stop(node), 10*time.Second)
+		testutil.AtMost(t, "the stop of "+node, r.stop(node), 10*time.Second)
 		return nil
 	}
 	drain := func(flag string) func(string) error {
@@ -60,12 +60,12 @@ func TestProcessPauses(t *testing.T) {
 		}
 		t.Logf("%s: pauses of %v, delays at other shards of %v, and at most %v attempts", d.name, pauses, elsewhere, attempts)
 		judgePauses(t, d.name, pauses, d.limit, max(d.limit, longestPause))
-		if slices.Sort(attempts); !d.planned && wait.Timed() && attempts[len(attempts)/2] > 2 {
+		if slices.Sort(attempts); !d.planned && testutil.Timed() && attempts[len(attempts)/2] > 2 {
 			t.Errorf("%s costs a command more than one retry", d.name)
 		}
 		if d.name == "a kill" { // far less than any failover takes
 			median, _ := spread(elsewhere)
-			wait.AtMost(t, "the median delay at shards with other leaders", median, 40*time.Millisecond)
+			testutil.AtMost(t, "the median delay at shards with other leaders", median, 40*time.Millisecond)
 		}
 	}
 	r.audit()
@@ -153,8 +153,8 @@ func (r *rig) probe(nodes, accounts []string, every time.Duration, disturb func(
 func judgePauses(t *testing.T, cause string, pauses []time.Duration, usual, longest time.Duration) {
 	t.Helper()
 	median, greatest := spread(pauses)
-	wait.AtMost(t, "the median pause for "+cause, median, usual)
-	wait.AtMost(t, "the longest pause for "+cause, greatest, longest)
+	testutil.AtMost(t, "the median pause for "+cause, median, usual)
+	testutil.AtMost(t, "the longest pause for "+cause, greatest, longest)
 }
 
 // A pause is the longest time between two replies of a shard, from the order to split until the parent is removed.

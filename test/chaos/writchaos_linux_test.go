@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 )
 
 // terminal runs scripts in an empty directory outside the checkout, with writ on the path. $TREE is the checkout.
@@ -37,7 +37,7 @@ func newTerminal(t *testing.T, tools ...string) *terminal {
 	dir := directory(t)
 	must(t, os.Symlink(binary, filepath.Join(dir, "writ")))
 	t.Cleanup(func() {
-		wait.Until(t, "the end of all processes", func() bool {
+		testutil.WaitUntil(t, "the end of all processes", func() bool {
 			all, _ := filepath.Glob("/proc/[0-9]*/cwd") // the pattern is valid
 			for _, link := range all {
 				if cwd, _ := os.Readlink(link); strings.HasPrefix(cwd, dir) {
@@ -157,7 +157,7 @@ func TestChaosLeavesNoProcess(t *testing.T) {
 			cmd := term.command(`exec writ chaos --dir out --load 'trap "" HUP INT TERM; sleep 600 &
 				writ submit --entity account/a --key k --command Deposit --data "{\"amount_minor\": 1, \"currency\": \"EUR\"}"; wait' 2>progress`)
 			must(t, cmd.Start())
-			wait.Until(t, "the first kill", func() bool {
+			testutil.WaitUntil(t, "the first kill", func() bool {
 				progress, _ := os.ReadFile(filepath.Join(term.dir, "progress"))
 				return bytes.Contains(progress, []byte("kill 1 of"))
 			})

@@ -17,7 +17,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	points "writ/base/fault"
-	"writ/internal/tools/suite"
+	"writ/base/testutil"
 	"writ/persistence"
 	"writ/persistence/persistencetest"
 	v1 "writ/test/proto/writ/combined/v1"
@@ -116,7 +116,7 @@ func TestMissingSyncsAreNoticed(t *testing.T) {
 			users[site] = append(users[site], op)
 		}
 	}
-	for _, site := range suite.InTurn(t, slices.Sorted(maps.Keys(users))) {
+	for _, site := range testutil.InTurn(t, slices.Sorted(maps.Keys(users))) {
 		t.Run(site, func(t *testing.T) {
 			t.Parallel()
 			call, _, _ := strings.Cut(site, ":")

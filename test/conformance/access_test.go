@@ -15,7 +15,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/worker"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/base/workerproto"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
@@ -81,7 +81,7 @@ func TestAWorkerNeedsATokenForItsKinds(t *testing.T) {
 		})
 	}
 	awaitWorkers := func(n int) {
-		wait.Until(t, fmt.Sprint(n, " workers"), func() bool {
+		testutil.WaitUntil(t, fmt.Sprint(n, " workers"), func() bool {
 			_, metrics := get("/metrics", "admin")
 			return strings.Contains(metrics, fmt.Sprintf("writ_workers{app=%q,current=\"true\"} %d\n", App().Name, n))
 		})

@@ -18,8 +18,8 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/worker"
-	"writ/base/bearer"
-	"writ/base/pause"
+	"writ/base/credential"
+	"writ/base/syncutil"
 	"writ/base/workerproto"
 	"writ/internal/tools/adminclient"
 	"writ/test/helpers/secured"
@@ -116,7 +116,7 @@ func TestRenewals(t *testing.T) {
 		})
 	})
 	t.Run("a token that the node learns later", func(t *testing.T) {
-		late := "late" + strings.Repeat(`"`, bearer.MaxBytes-len("late"))
+		late := "late" + strings.Repeat(`"`, credential.MaxTokenBytes-len("late"))
 		c.AddToken("the-earlier-token", secured.Entry{Tenant: secured.Tenant, May: work})
 		w := connectWorker(t, c, hash, "the-earlier-token")
 		w.renew(late)
@@ -161,7 +161,7 @@ func TestAWorkerSendsNoRenewalThatIsNotOffered(t *testing.T) {
 	running.Go(func() { _ = worker.Run(ctx, config, App()) })
 	older := acceptWorker(t, listener)
 	defer func() { _ = older.conn.Close() }()
-	for end := time.Now().Add(2 * bearer.Interval); time.Now().Before(end) && pause.For(ctx, 100*time.Millisecond); {
+	for end := time.Now().Add(2 * credential.TokenInterval); time.Now().Before(end) && syncutil.Sleep(ctx, 100*time.Millisecond); {
 		older.ping() // fails on any frame but a pong
 	}
 }

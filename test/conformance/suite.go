@@ -20,7 +20,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/entitytest"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	"writ/internal/tools/adminclient"
@@ -148,7 +148,7 @@ func (s suite) defineProcessorAndHooks(t *testing.T) {
 // await waits until a box has the given state.
 func (s suite) await(t *testing.T, id string, want *v1.Box) {
 	t.Helper()
-	wait.For(t, func(ctx context.Context) (*v1.Box, error) {
+	testutil.WaitFor(t, func(ctx context.Context) (*v1.Box, error) {
 		got, _, err := client.Get(ctx, s.client, boxes, id)
 		if err == nil && got.String() != want.String() {
 			err = fmt.Errorf("box %s is {%v}, want {%v}", id, got, want)
@@ -205,7 +205,7 @@ func (s suite) commands(t *testing.T) {
 		t.Errorf("the details are %v", e.Details)
 	}
 	entitytest.Equal(t, entitytest.Call(t, s.client, label, "ann", &v1.Label{Label: "grün 🌍"}), &v1.Box{Total: large, Label: "grün 🌍"})
-	page := wait.For(t, func(ctx context.Context) (client.Page[*v1.Box], error) {
+	page := testutil.WaitFor(t, func(ctx context.Context) (client.Page[*v1.Box], error) {
 		return client.ListPage(ctx, s.client, boxes, client.ListOptions{Index: "label", Value: "grün 🌍"})
 	})
 	if len(page.Entities) != 1 {

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"writ/base/advice"
-	"writ/base/wait"
+	"writ/base/testutil"
+	"writ/connectors"
 	"writ/test/servers"
 )
 
@@ -73,7 +73,7 @@ func TestCheckWarnsOfExpiry(t *testing.T) {
 			"postgres": `{"url": "secret:db", "statement": "select @id"}`,
 		} {
 			var warnings []string
-			ctx := advice.WithListener(within(t), func(text string) { warnings = append(warnings, text) })
+			ctx := connectors.WithAdviceListener(within(t), func(text string) { warnings = append(warnings, text) })
 			err := open(t, connector, settings, known).Check(ctx)
 			equal(t, connector+" passes", err == nil, connector == "webhook")
 			says(t, warnings, want)
@@ -93,7 +93,7 @@ func TestIdleConnectionIsClosed(t *testing.T) {
 			_ = conn.SetDeadline(time.Now().Add(5 * time.Second))
 			answered := time.Now()
 			_, err = io.Copy(io.Discard, conn)
-			wait.AtMost(t, "closing an idle connection without TLS", time.Since(answered), time.Second)
+			testutil.AtMost(t, "closing an idle connection without TLS", time.Since(answered), time.Second)
 		}
 		closed <- err
 	}()
@@ -118,7 +118,7 @@ func TestBusyRedisConnectionsAreRenewed(t *testing.T) {
 	c := open(t, "redis", `{"server": "`+addr+`", "stream": "s", "password": "secret:password"}`, secrets())
 	began := time.Now()
 	send(t, c, "taken", lane("a", 1)...)
-	wait.Until(t, "two renewals", func() bool {
+	testutil.WaitUntil(t, "two renewals", func() bool {
 		send(t, c, "replayed", lane("a", 1)...)
 		return listener.accepted.Load() >= 3
 	})

@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"testing"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/internal/services/backup/objectstore"
 	"writ/internal/tools/process"
 	"writ/internal/tools/process/processtest"
@@ -47,14 +47,14 @@ func TestRestoreFromS3(t *testing.T) {
 	}
 	serve := func() *process.Process {
 		p := processtest.Start(t, writ(node.Args("--init", "--shards", "2")...))
-		must(t, wait.Poll(within(t), "the node", node.Ready))
+		must(t, testutil.Poll(within(t), "the node", node.Ready))
 		return p
 	}
 	deposit := func(id string) string {
 		return processtest.Run(t, writ("submit", "--json", "--kind", "account", "--id", id, "--key", "k", "--command", "Deposit", "--data", `{"amount_minor": 5, "currency": "EUR"}`))
 	}
 	awaitArchived := func(keys int) {
-		must(t, wait.Poll(within(t), "the archive", func(ctx context.Context) error {
+		must(t, testutil.Poll(within(t), "the archive", func(ctx context.Context) error {
 			out, err := process.Run(ctx, writ("backup", "verify"))
 			if err == nil && !strings.Contains(out, fmt.Sprintf("keys: %d,", keys)) {
 				err = errors.New(out)
@@ -69,8 +69,8 @@ func TestRestoreFromS3(t *testing.T) {
 	awaitArchived(1)
 	deposit("b")
 	awaitArchived(2)
-	archiving.Stop(syscall.SIGKILL, wait.Timeout)
-	lost.Stop(syscall.SIGKILL, wait.Timeout)
+	archiving.Stop(syscall.SIGKILL, testutil.WaitTimeout)
+	lost.Stop(syscall.SIGKILL, testutil.WaitTimeout)
 
 	node.Dir = filepath.Join(t.TempDir(), "restored")
 	processtest.Run(t, writ("backup", "restore", "--id", node.ID, "--dir", node.Dir))

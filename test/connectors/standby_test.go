@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"testing"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/connectors"
 	"writ/test/servers"
 )
@@ -48,7 +48,7 @@ func sendAndCancelWait(ctx context.Context, t *testing.T, db *servers.Database, 
 	t.Helper()
 	result := make(chan connectors.Result, 1)
 	go func() { result <- c.Send(ctx, events)[0] }()
-	wait.Until(t, "the commit waits or ends", func() bool {
+	testutil.WaitUntil(t, "the commit waits or ends", func() bool {
 		return len(result) > 0 || len(db.Query(t, "select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep' and application_name = 'writ'")) > 0
 	})
 	return <-result

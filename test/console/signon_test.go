@@ -9,7 +9,7 @@ import (
 
 	"github.com/go-rod/rod/lib/input"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/internal/tools/process"
 	"writ/internal/tools/process/processtest"
 	"writ/test/helpers/certs"
@@ -87,7 +87,7 @@ func startProxy(t *testing.T, provider *keycloak.Server, n node, ca string) {
 		Args: []string{program, "--config", file(t, config)},
 		Env:  []string{"SSL_CERT_FILE=" + ca, "OAUTH2_PROXY_CLIENT_SECRET=" + keycloak.Password, "OAUTH2_PROXY_COOKIE_SECRET=" + strings.Repeat("c", 32)},
 	})
-	wait.For(t, func(ctx context.Context) (string, error) {
+	testutil.WaitFor(t, func(ctx context.Context) (string, error) {
 		return process.Get(ctx, process.DirectClient(), "http://"+provider.Console+"/ping")
 	})
 }
@@ -95,7 +95,7 @@ func startProxy(t *testing.T, provider *keycloak.Server, n node, ca string) {
 // logIn passes the proxy's page, fills in Keycloak's form, and waits for the console.
 func (b *tab) logIn(user string) {
 	b.t.Helper()
-	page := b.page.Timeout(wait.Timeout)
+	page := b.page.Timeout(testutil.WaitTimeout)
 	page.MustElementR("button", "Sign in with Keycloak")
 	page.MustWaitLoad().MustElement("button").MustClick()
 	page.MustElement("#username").MustInput(user)

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"writ/actors/account"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/cli"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
@@ -52,7 +52,7 @@ func (c cluster) start(worker []string) (stop func()) {
 // The body is also the idempotency key.
 func (c cluster) call(path, body string) (status int, response string) {
 	method := map[bool]string{true: http.MethodGet, false: http.MethodPost}[body == ""]
-	response = wait.For(c.T, func(ctx context.Context) (string, error) {
+	response = testutil.WaitFor(c.T, func(ctx context.Context) (string, error) {
 		req, err := http.NewRequestWithContext(ctx, method, c.url+"/v1/"+path, strings.NewReader(body))
 		if err != nil {
 			return "", err

@@ -21,7 +21,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"writ/actors/account"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	"writ/test/servers"
@@ -141,7 +141,7 @@ func (c company) ok(status int, output string) string {
 
 // get fetches a path of the HTTP API or of the console.
 func (c company) get(path string) string {
-	return wait.For(c.T, func(ctx context.Context) (string, error) {
+	return testutil.WaitFor(c.T, func(ctx context.Context) (string, error) {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.url+path, nil)
 		if err != nil {
 			return "", err
@@ -180,7 +180,7 @@ func (c company) use(a team, prefix string) {
 	if c.Failed() { // the rest would wait in vain
 		return
 	}
-	c.expect(a, id, "the sink", 1, wait.For(c.T, func(context.Context) (string, error) {
+	c.expect(a, id, "the sink", 1, testutil.WaitFor(c.T, func(context.Context) (string, error) {
 		for body := range c.bank.Range {
 			if text := fmt.Sprint(body); strings.Contains(text, id) {
 				return text, nil
@@ -188,7 +188,7 @@ func (c company) use(a team, prefix string) {
 		}
 		return "", fmt.Errorf("the bank has no call of %s", id)
 	}))
-	c.expect(a, id, "the mirror", 1, wait.For(c.T, func(ctx context.Context) (row string, _ error) {
+	c.expect(a, id, "the mirror", 1, testutil.WaitFor(c.T, func(ctx context.Context) (row string, _ error) {
 		conn, err := pgx.Connect(ctx, c.database)
 		if err != nil {
 			return "", err

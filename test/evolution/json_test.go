@@ -10,7 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 )
 
 const (
@@ -45,7 +45,7 @@ func TestJSONThroughEveryInterface(t *testing.T) {
 		shows(line, c.ok(c.writ(line)))
 	}
 	shows("the console", strings.NewReplacer(`\n`, "", `\"`, `"`).Replace(c.get("/console/api/entity?entity=doc/a")))
-	wait.Until(t, "the sink's call", func() bool {
+	testutil.WaitUntil(t, "the sink's call", func() bool {
 		_, called := c.bank.Load(jsonBody)
 		return called
 	})
@@ -64,7 +64,7 @@ func TestJSONThroughEveryInterface(t *testing.T) {
 
 	t.Log("a number that PostgreSQL cannot hold does not stop the mirror")
 	c.ok(c.writ(`entities repair --entity doc/csv --if-version 2 --state {"data":[1e999999]}`))
-	wait.For(t, func(ctx context.Context) (id string, _ error) {
+	testutil.WaitFor(t, func(ctx context.Context) (id string, _ error) {
 		conn, err := pgx.Connect(ctx, c.database)
 		if err != nil {
 			return "", err

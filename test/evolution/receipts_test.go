@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 )
 
 // TestSinkSendsAnotherAppsNewField passes a reply on to a sink while the two apps' copies of it change.
@@ -34,7 +34,7 @@ func TestSinkSendsAnotherAppsNewField(t *testing.T) {
 	arrives := func(path, fields, want string) {
 		t.Helper()
 		c.expect(http.StatusOK)(c.call(path, fields))
-		got := wait.For(t, func(ctx context.Context) (string, error) {
+		got := testutil.WaitFor(t, func(ctx context.Context) (string, error) {
 			select {
 			case body := <-bodies:
 				return body, nil
@@ -55,7 +55,7 @@ func TestSinkSendsAnotherAppsNewField(t *testing.T) {
 	arrives("basket/a/Send", `{}`, `{"all":[{"cents":"0"},`+receipt+`],"by_name":{"<a>":`+receipt+`},"last":`+receipt+`}`)
 
 	c.expect(http.StatusOK)(c.call("basket/undeclared/Pay", `{"cents": -1}`))
-	wait.For(t, func(context.Context) (string, error) {
+	testutil.WaitFor(t, func(context.Context) (string, error) {
 		if _, lanes := c.writ("lanes list"); !strings.Contains(lanes, "does not know event billing.v1.Receipt") {
 			return "", fmt.Errorf("a field that no app declares does not stop its lane: %s", lanes)
 		}

@@ -19,7 +19,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/fault"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/sharding"
 	"writ/test/chaos"
 	"writ/test/faults"
@@ -118,7 +118,7 @@ func (w *town) arm(node string, point fault.Name, action fault.Action) {
 		answered <- err
 	}()
 	var err error
-	wait.Until(w.t, "the answer of "+node, func() bool {
+	testutil.WaitUntil(w.t, "the answer of "+node, func() bool {
 		select {
 		case err = <-answered:
 			return true

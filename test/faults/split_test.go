@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"writ/actors/client"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/test/chaos"
 	"writ/test/check"
 	"writ/test/faults"
@@ -72,7 +72,7 @@ func (w *town) split(shard uint32, point string, who chaos.Victims) {
 	var wg sync.WaitGroup
 	wg.Go(func() { load.Run(running) })
 	// The shard must have keys, lanes and marks to hand on.
-	err = wait.Poll(ctx, "a hundred operations", func(context.Context) error {
+	err = testutil.Poll(ctx, "a hundred operations", func(context.Context) error {
 		if n := load.History().Tally().Ops; n < 100 {
 			return fmt.Errorf("there are %d", n)
 		}

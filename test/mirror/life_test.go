@@ -19,8 +19,8 @@ import (
 	"writ/actors/account"
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/pause"
-	"writ/base/wait"
+	"writ/base/syncutil"
+	"writ/base/testutil"
 	"writ/cmd/node/node"
 	"writ/internal/tools/process"
 	"writ/internal/tools/process/processtest"
@@ -43,7 +43,7 @@ func (w *world) load(tenants ...string) (more, stop func()) {
 	var sent atomic.Int64
 	var running sync.WaitGroup
 	running.Go(func() {
-		for pause.For(ctx, 10*time.Millisecond) {
+		for syncutil.Sleep(ctx, 10*time.Millisecond) {
 			command, body := "Order", order(random.IntN(100000))
 			if random.IntN(5) == 0 {
 				command, body = "Remove", "{}"
@@ -62,7 +62,7 @@ func (w *world) load(tenants ...string) (more, stop func()) {
 	w.Cleanup(stop)
 	return func() {
 		goal := sent.Load() + 15
-		wait.Until(w.T, "more commands", func() bool { return sent.Load() >= goal })
+		testutil.WaitUntil(w.T, "more commands", func() bool { return sent.Load() >= goal })
 	}, stop
 }
 
@@ -105,7 +105,7 @@ func TestTablesEqualTheExportThroughAClustersLife(t *testing.T) {
 		w.must(w.send(secured.Tenant, path+"/Remove", "second", "{}"))
 	}
 	w.writ("tenants", "remove", "gone", "--yes")
-	wait.Until(t, "the purge", func() bool {
+	testutil.WaitUntil(t, "the purge", func() bool {
 		counted, err := client.Count(t.Context(), w.cluster.Client(), entity.Name[proto.Message]("draft"), client.ListOptions{Deleted: true})
 		return err == nil && counted.Entities == 1
 	})
@@ -130,7 +130,7 @@ func TestTablesEqualTheExportThroughAClustersLife(t *testing.T) {
 
 	t.Log("the database crashes")
 	w.db.Crash()
-	wait.Until(t, "the health check to fail", func() bool {
+	testutil.WaitUntil(t, "the health check to fail", func() bool {
 		status, out, _ := w.try("health", "--http", web)
 		return status == 1 && strings.Contains(out, "kind order: ")
 	})

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"writ/actors/account"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/internal/tools/process"
 	"writ/test/helpers/secured"
 	"writ/test/servers"
@@ -52,7 +52,7 @@ func TestTheMirrorAndAWatchFollowTheirTokenFile(t *testing.T) {
 		id := "saver" + strconv.Itoa(n)
 		w.must(w.send(secured.Tenant, "account/"+id+"/Deposit", "k", `{"amount_minor": 1, "currency": "EUR"}`))
 		w.await(strconv.Itoa(n+1), "SELECT count(*) FROM mirror.account")
-		wait.Until(t, "the watch prints "+id, func() bool { return strings.Contains(watch(), id) })
+		testutil.WaitUntil(t, "the watch prints "+id, func() bool { return strings.Contains(watch(), id) })
 		issue(n + 1)
 		cluster.RemoveTokens("the-readers-token" + strconv.Itoa(n))
 	}

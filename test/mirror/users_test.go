@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"writ/actors/client"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/nodetest"
 	"writ/internal/tools/process/processtest"
 	testingv1 "writ/test/proto/writ/testing/v1"
@@ -69,7 +69,7 @@ func (u *users) awaitEqual() {
 func (u *users) awaitComplaint(text string) {
 	u.Helper()
 	u.await("true", "SELECT strpos(error, $1) > 0 FROM mirror._status", text)
-	wait.Until(u.T, "the health check to say "+text, func() bool {
+	testutil.WaitUntil(u.T, "the health check to say "+text, func() bool {
 		status, out, _ := u.try("health", "--http", u.web)
 		return status == 1 && strings.Contains(out, text)
 	})

@@ -20,7 +20,7 @@ import (
 
 	"writ/actors/account"
 	"writ/actors/entity"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/cli"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
@@ -130,7 +130,7 @@ func (w *world) deploy(version string) (kill func()) {
 
 // send sends a command over HTTP until it has an outcome. The path is KIND/ID/COMMAND.
 func (w *world) send(tenant, path, key, body string) error {
-	return wait.Poll(w.Context(), path, func(ctx context.Context) error {
+	return testutil.Poll(w.Context(), path, func(ctx context.Context) error {
 		req, err := http.NewRequestWithContext(ctx, http.MethodPost, w.credentials.URL(w.at.HTTP+"/v1/"+path), strings.NewReader(body))
 		if err != nil {
 			return err
@@ -149,7 +149,7 @@ func (w *world) send(tenant, path, key, body string) error {
 		case code > http.StatusInternalServerError || code == http.StatusConflict || code == http.StatusTooManyRequests:
 			return fmt.Errorf("%s", text)
 		}
-		return &wait.FinalError{Err: fmt.Errorf("%s", text)}
+		return &testutil.FinalError{Err: fmt.Errorf("%s", text)}
 	})
 }
 
@@ -167,7 +167,7 @@ func (w *world) query(ctx context.Context, sql string, args ...any) (value strin
 // await waits until a query gives a value.
 func (w *world) await(want, sql string, args ...any) {
 	w.Helper()
-	wait.For(w.T, func(ctx context.Context) (string, error) {
+	testutil.WaitFor(w.T, func(ctx context.Context) (string, error) {
 		got, err := w.query(ctx, sql, args...)
 		if err == nil && got != want {
 			err = fmt.Errorf("%s\ngives %.2000s, want %s", sql, got, want)

@@ -12,15 +12,15 @@ import (
 	"strings"
 	"testing"
 
+	"writ/base/testutil"
 	"writ/internal/tools/process/processtest"
-	"writ/internal/tools/suite"
 	"writ/test/chaos"
 	"writ/test/pages"
 )
 
 // Every block of commands on the pages works as typed, in the page's order.
 func TestPages(t *testing.T) {
-	if !suite.Wanted("pages") {
+	if !testutil.SuitesWanted("pages") {
 		t.Skip(`run it with "make pages"`)
 	}
 	if err := chaos.LANTools(); err != nil {

@@ -149,7 +149,7 @@ class WindowsTest(unittest.TestCase):
         for package, flags in {
             "actors/entitytest": "",
             "examples/sagas/order": "",
-            "base/processgroup": "",
+            "base/system": "",
             "persistence": f'-test.run "{store}"',
         }.items():
             with self.subTest(package):

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"testing"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/cli"
 	"writ/test/chaos"
 	"writ/test/releases/sample"
@@ -125,7 +125,7 @@ func (n *testNode) ask(line string) (values []any) {
 
 func (n *testNode) await(check func() error) {
 	n.t.Helper()
-	wait.For(n.t, func(context.Context) (struct{}, error) { return struct{}{}, check() })
+	testutil.WaitFor(n.t, func(context.Context) (struct{}, error) { return struct{}{}, check() })
 }
 
 // awaitLines waits until a subcommand lists the given number of items.

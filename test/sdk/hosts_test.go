@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"writ/actors/entity"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/node"
 	"writ/cmd/node/testruntime"
 	"writ/internal/tools/process"
@@ -65,7 +65,7 @@ func webServers(t *testing.T, dir string) {
 		"uvicorn":  {"--fd", "3", "--lifespan", "on", "--log-level", "warning", "web:asgi"},
 	} {
 		url := "http://" + startServer(t, current, env, append([]string{python, "-m", name}, args...)...)
-		wait.For(t, func(ctx context.Context) (string, error) { return "", expectBody(ctx, url+"/ready", "True") })
+		testutil.WaitFor(t, func(ctx context.Context) (string, error) { return "", expectBody(ctx, url+"/ready", "True") })
 		var calls sync.WaitGroup
 		for caller := range 8 {
 			calls.Go(func() {

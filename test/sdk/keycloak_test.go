@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/base/pause"
-	"writ/base/wait"
+	"writ/base/syncutil"
+	"writ/base/testutil"
 	"writ/cmd/node/node"
 	"writ/internal/tools/process"
 	"writ/test/helpers/keycloak"
@@ -58,7 +58,7 @@ func TestKeycloakTokensRenewWithoutAFailedCall(t *testing.T) {
 	r.fetch()
 	r.outlastAnOutage()
 	r.fetch()
-	pause.For(t.Context(), lifespan) // the load goes on with these tokens
+	syncutil.Sleep(t.Context(), lifespan) // the load goes on with these tokens
 
 	finishLoad()
 	t.Logf("%d commands, each with one call", len(r.calls))
@@ -77,7 +77,7 @@ func (r keycloakRenewals) outlastAnOutage() {
 	}
 	_, urls := r.addresses()
 	for _, url := range urls {
-		wait.For(r, func(ctx context.Context) (string, error) {
+		testutil.WaitFor(r, func(ctx context.Context) (string, error) {
 			if err := r.hasStatus(ctx, url, token, http.StatusServiceUnavailable); err != nil {
 				return "", err
 			}
@@ -121,10 +121,10 @@ func (r keycloakRenewals) awaitStatus(token string, want int) {
 	r.Helper()
 	_, urls := r.addresses()
 	for _, url := range urls {
-		wait.For(r, func(ctx context.Context) (bool, error) {
+		testutil.WaitFor(r, func(ctx context.Context) (bool, error) {
 			err := r.hasStatus(ctx, url, token, want)
 			if err != nil {
-				pause.For(ctx, time.Second) // each attempt is a TLS handshake
+				syncutil.Sleep(ctx, time.Second) // each attempt is a TLS handshake
 			}
 			return true, err
 		})

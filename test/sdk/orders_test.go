@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/internal/tools/process"
 	"writ/internal/tools/process/processtest"
 	"writ/test/chaos"
@@ -180,7 +180,7 @@ func (s *shop) strike(fault string, struck chan struct{}) {
 		defer s.vendor.outage.Store(0)
 		before := s.vendor.turnedAway.Load()
 		close(struck)
-		s.must(wait.Poll(s.t.Context(), "a call during the outage", func(context.Context) error {
+		s.must(testutil.Poll(s.t.Context(), "a call during the outage", func(context.Context) error {
 			if s.vendor.turnedAway.Load() == before {
 				return os.ErrNotExist
 			}

@@ -23,9 +23,9 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/worker"
-	"writ/base/bearer"
-	"writ/base/pause"
-	"writ/base/wait"
+	"writ/base/credential"
+	"writ/base/syncutil"
+	"writ/base/testutil"
 	"writ/cmd/node/node"
 	"writ/internal/api/oidc"
 	"writ/internal/tools/process"
@@ -72,16 +72,16 @@ func TestTokensRenewWithoutAFailedCall(t *testing.T) {
 	r.startCluster()
 	stopWorkersTokens, stopClientsTokens := r.keepIssuing(secured.Work), r.keepIssuing(secured.Application)
 	finishLoad, awaitClients := r.startLoad()
-	pause.For(t.Context(), tokenLife+2*renewEvery) // three of the tokens that were in use expire
+	syncutil.Sleep(t.Context(), tokenLife+2*renewEvery) // three of the tokens that were in use expire
 
 	// If a token ends without notice, clients learn of its replacement from a refusal.
 	stopClientsTokens()
 	r.cluster.AddToken(staticToken, secured.Entry{Tenant: secured.Tenant, May: []secured.Role{secured.Application}})
 	r.store(secured.Application, staticToken)
-	pause.For(t.Context(), renewEvery)
+	syncutil.Sleep(t.Context(), renewEvery)
 	stopClientsTokens = r.keepIssuing(secured.Application)
 	r.cluster.RemoveTokens(staticToken)
-	pause.For(t.Context(), renewEvery)
+	syncutil.Sleep(t.Context(), renewEvery)
 
 	finishLoad()
 
@@ -89,7 +89,7 @@ func TestTokensRenewWithoutAFailedCall(t *testing.T) {
 	stopClientsTokens()
 	stopWorkersTokens()
 	awaitClients()
-	wait.Until(t, "each node has disconnected the three workers", func() bool {
+	testutil.WaitUntil(t, "each node has disconnected the three workers", func() bool {
 		return len(lostForToken.FindAllString(r.log("nodes"), -1)) >= 3*len(renewalNodes)
 	})
 	logs, err := filepath.Glob(r.path("*.log"))
@@ -146,7 +146,7 @@ func (r *renewals) repeat(interval time.Duration, do func()) (stop func()) {
 	r.Cleanup(running.Wait)
 	do()
 	running.Go(func() {
-		for pause.For(ctx, interval) {
+		for syncutil.Sleep(ctx, interval) {
 			do()
 		}
 	})
@@ -161,7 +161,7 @@ func (r *renewals) issue(role secured.Role) {
 	padded := func(bytes int) string {
 		return r.issuer.Token(string(role), tokenLife-oidc.Leeway, issuer.Claims{"padding": strings.Repeat("x", bytes)})
 	}
-	r.store(role, padded((bearer.MaxBytes-len(padded(0)))*3/4-1))
+	r.store(role, padded((credential.MaxTokenBytes-len(padded(0)))*3/4-1))
 }
 
 func (r *renewals) store(role secured.Role, token string) {
@@ -216,7 +216,7 @@ func (r *renewals) startLoad() (finish, awaitClients func()) {
 	var running sync.WaitGroup
 	r.Cleanup(running.Wait)
 	running.Go(r.runGoClient)
-	wait.Until(r, "the long calls have begun", func() bool {
+	testutil.WaitUntil(r, "the long calls have begun", func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		return r.calls["go/film0"] > 0 && r.calls["python/film0"] > 0 && r.calls["typescript/film0"] > 0
@@ -295,7 +295,7 @@ func (r *renewals) runGoClient() {
 	defer sending.Wait()
 	sending.Go(func() {
 		n := 0
-		for ; !r.stopped() && pause.For(r.Context(), 100*time.Millisecond); n++ {
+		for ; !r.stopped() && syncutil.Sleep(r.Context(), 100*time.Millisecond); n++ {
 			if _, err := c.Submit(r.Context(), string(studio), fmt.Sprint("film", n), "k", &v1.Told{}, client.SubmitOptions{}); err != nil {
 				r.Error(err)
 			}
@@ -323,14 +323,14 @@ func (r *renewals) stopped() bool {
 
 // checkStudio waits until a language's client has seen all its entities, and each of them has the reply to its only call.
 func (r *renewals) checkStudio(language string) {
-	sent := wait.For(r, func(context.Context) (int, error) {
+	sent := testutil.WaitFor(r, func(context.Context) (int, error) {
 		found := regexp.MustCompile(`(?m)^sent (\d+)$`).FindStringSubmatch(r.log(language + "-client"))
 		if found == nil {
 			return 0, fmt.Errorf("the %s client has not finished: %s", language, r.log(language+"-client"))
 		}
 		return strconv.Atoi(found[1])
 	})
-	wait.For(r, func(ctx context.Context) (int, error) {
+	testutil.WaitFor(r, func(ctx context.Context) (int, error) {
 		done, err := r.countDone(ctx, language)
 		if err == nil && done != sent {
 			err = fmt.Errorf("%d of %d calls in %s are done", done, sent, language)

@@ -22,7 +22,7 @@ import (
 
 	"writ/actors/account"
 	"writ/actors/entity"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/node"
 	"writ/internal/tools/adminclient"
 	"writ/test/helpers/certs"
@@ -173,7 +173,7 @@ func (d driver) proxy(serve func(n int, w http.ResponseWriter, r *http.Request, 
 func (d driver) loseResponse(r *http.Request, forward http.Handler) {
 	body, err := io.ReadAll(r.Body)
 	if err == nil {
-		err = wait.Poll(r.Context(), "executing the command", func(ctx context.Context) error {
+		err = testutil.Poll(r.Context(), "executing the command", func(ctx context.Context) error {
 			attempt, res := r.Clone(ctx), httptest.NewRecorder()
 			attempt.Body = io.NopCloser(bytes.NewReader(body))
 			forward.ServeHTTP(res, attempt)

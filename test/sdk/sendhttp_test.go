@@ -20,13 +20,13 @@ import (
 
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"writ/actors/apps/sinkfunc"
+	"writ/actors/apps/manifest"
+	"writ/actors/apps/remote"
 	"writ/actors/entity"
 	"writ/actors/worker"
 	"writ/base/workerproto"
 	"writ/connectors"
 	"writ/connectors/httpcall"
-	"writ/internal/node/workersink/funccall"
 )
 
 // httpOrder is a request that a sender is to make.
@@ -190,8 +190,8 @@ func goSender(t *testing.T, requestContext func(context.Context) context.Context
 			}
 			return nil, errors.New(response.Status)
 		})
-		result, reply := sinkfunc.Function(function).Spec().Run(t.Context(), workerproto.FunctionCall{Timeout: time.Minute.Microseconds()}, nil)
-		return outcomeName(funccall.Outcome(&result, reply))
+		result, reply := manifest.SinkFunction(function).Spec().Run(t.Context(), workerproto.FunctionCall{Timeout: time.Minute.Microseconds()}, nil)
+		return outcomeName(remote.FunctionOutcome(&result, reply))
 	}
 }
 

@@ -17,8 +17,8 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/worker"
-	"writ/base/pause"
-	"writ/base/wait"
+	"writ/base/syncutil"
+	"writ/base/testutil"
 	"writ/internal/tools/process"
 	"writ/internal/tools/process/processtest"
 	"writ/test/helpers/secured"
@@ -125,11 +125,11 @@ func operateBesideLongCalls(t *testing.T, dir string) {
 	for n := range films {
 		begin(fmt.Sprint("film", n))
 	}
-	wait.Until(t, "all functions run", func() bool { return len(runs) >= len(begun) })
+	testutil.WaitUntil(t, "all functions run", func() bool { return len(runs) >= len(begun) })
 	var ordering sync.WaitGroup
 	t.Cleanup(ordering.Wait)
 	ordering.Go(func() {
-		for n := 0; pause.For(rendering, 250*time.Millisecond); n++ {
+		for n := 0; syncutil.Sleep(rendering, 250*time.Millisecond); n++ {
 			begin(fmt.Sprint("order", n))
 		}
 	})
@@ -155,7 +155,7 @@ func operateBesideLongCalls(t *testing.T, dir string) {
 	finish()
 	ordering.Wait()
 	for _, path := range begun {
-		wait.For(t, func(ctx context.Context) (string, error) {
+		testutil.WaitFor(t, func(ctx context.Context) (string, error) {
 			state, err := process.Get(ctx, s.credentials.HTTP(secured.Read), s.url("n1")+"/v1/"+path)
 			if err == nil && !strings.Contains(state, `"done `+path+`"`) {
 				err = fmt.Errorf("%s is %s", path, state)

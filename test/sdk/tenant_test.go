@@ -14,8 +14,8 @@ import (
 	"testing"
 
 	"writ/actors/account"
-	"writ/base/bearer"
-	"writ/base/pause"
+	"writ/base/credential"
+	"writ/base/syncutil"
 	"writ/test/helpers/secured"
 )
 
@@ -47,7 +47,7 @@ func TestRetriesStayInTheirTenant(t *testing.T) {
 					return nil
 				}
 				err := os.WriteFile(file, []byte(key), 0o600)
-				pause.For(t.Context(), bearer.Interval) // the client reads its file no sooner
+				syncutil.Sleep(t.Context(), credential.TokenInterval) // the client reads its file no sooner
 				return errors.Join(err, errors.New("lost"))
 			}
 			server := httptest.NewServer(proxy)

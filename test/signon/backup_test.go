@@ -17,8 +17,8 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/bearer"
-	"writ/base/pause"
+	"writ/base/credential"
+	"writ/base/syncutil"
 	"writ/cmd/node/node"
 	"writ/internal/api/oidc"
 	"writ/internal/services/backup"
@@ -69,14 +69,14 @@ type slowStream struct{ grpc.ClientStream }
 func (s slowStream) RecvMsg(m any) error {
 	err := s.ClientStream.RecvMsg(m)
 	if chunk, ok := m.(*nodev1.CopyShardResponse); ok {
-		pause.For(s.Context(), time.Duration(len(chunk.GetFrame()))*time.Second/(200<<10))
+		syncutil.Sleep(s.Context(), time.Duration(len(chunk.GetFrame()))*time.Second/(200<<10))
 	}
 	return err
 }
 
 // backUp makes a backup through one node over a slow link.
 func (c *cluster) backUp(name string, token func() string) error {
-	tokens, err := bearer.New("", "", func(context.Context) (string, error) { return token(), nil }, slog.Default())
+	tokens, err := credential.NewToken("", "", func(context.Context) (string, error) { return token(), nil }, slog.Default())
 	noError(c.tb, err)
 	config := c.Credentials.Admin(secured.View, c.Addresses(name).GRPC)
 	config.Renewals = tokens
@@ -117,7 +117,7 @@ func TestCopyEndsWithItsLastGoodToken(t *testing.T) {
 		noError(t, err)
 		of := &nodev1.ShardHistory{ClusterId: res.GetMeta().GetClusterId(), Epoch: res.GetMeta().GetShards()[0].GetEpoch()}
 		chunks, err := backup.OpenRenewingCopy(ctx, service, &nodev1.CopyShardRequest{Of: of}, func() (string, bool) {
-			return c.token("alice", "shop"), pause.For(ctx, time.Second)
+			return c.token("alice", "shop"), syncutil.Sleep(ctx, time.Second)
 		})
 		for err == nil {
 			_, err = chunks.Recv()

@@ -17,8 +17,8 @@ import (
 	"writ/actors/account"
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/pause"
 	"writ/base/socket"
+	"writ/base/syncutil"
 	"writ/cmd/node/cli"
 	"writ/cmd/node/node"
 	"writ/test/helpers/issuer"
@@ -136,7 +136,7 @@ func (c *cluster) get(name, token, path string) answer {
 }
 
 // pass lets virtual time pass.
-func (c *cluster) pass(d time.Duration) { pause.For(c.tb.Context(), d) }
+func (c *cluster) pass(d time.Duration) { syncutil.Sleep(c.tb.Context(), d) }
 
 func noError(tb testing.TB, err error) {
 	tb.Helper()

@@ -18,7 +18,7 @@ import (
 	"writ/actors/account"
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/cmd/node/cli"
 	"writ/internal/tools/exitcode"
 	"writ/test/helpers/issuer"
@@ -55,7 +55,7 @@ func startTenants(t *testing.T) *tenants {
 		entity.Handle(kind, func(e *entity.Context, s *wrapperspb.BoolValue, d *v1.Told) (*wrapperspb.BoolValue, error) {
 			if takes, _ := time.ParseDuration(d.GetText()); takes > 0 {
 				c.began(e.Self().Tenant)
-				pause.For(context.Background(), takes)
+				syncutil.Sleep(context.Background(), takes)
 			}
 			return s, nil
 		})

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/base/fakeleader"
+	"writ/base/testutil"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -22,7 +22,7 @@ var errBusy = entity.Errorf(entity.NotExecuted, "not proposed: the log is busy")
 // leadership is the right to lead as a runtime sees it: the contract of
 // persistence/replica over the real core.
 type leadership struct {
-	*fakeleader.Leadership
+	*testutil.Leadership
 	peer *peer
 	dice *rand.Rand
 
@@ -37,24 +37,24 @@ type leadership struct {
 // order is the one in which an entry has what was proposed at one instant: by entity,
 // an entity's decisions before its relay's lanes. Whose goroutine came first is Go's
 // choice, and would make another history of a seed.
-func order(a, b fakeleader.Proposal) int {
-	lane := func(p fakeleader.Proposal) int {
+func order(a, b testutil.Proposal) int {
+	lane := func(p testutil.Proposal) int {
 		if p.Record.GetLane() != nil {
 			return 1
 		}
 		return 0
 	}
 	name := func(r *recordv1.Ref) string { return r.GetKind() + "/" + r.GetId() }
-	of := func(p fakeleader.Proposal) string {
+	of := func(p testutil.Proposal) string {
 		return name(cmp.Or(p.Record.GetCommit().GetEntity(), p.Record.GetLane().GetSource()))
 	}
-	to := func(p fakeleader.Proposal) string { return name(p.Record.GetLane().GetDestination()) }
+	to := func(p testutil.Proposal) string { return name(p.Record.GetLane().GetDestination()) }
 	return cmp.Or(cmp.Compare(a.At, b.At), cmp.Compare(of(a), of(b)), cmp.Compare(lane(a), lane(b)), cmp.Compare(to(a), to(b)))
 }
 
 // flight is an entry on its way.
 type flight struct {
-	batch   []fakeleader.Proposal
+	batch   []testutil.Proposal
 	landed  chan struct{}
 	results []error
 	err     error
@@ -66,7 +66,7 @@ func newLeadership(p *peer, term uint64) *leadership {
 		dice: p.world.dice("lease %d %d", p.shard, term), more: make(chan struct{}, 1),
 		sent: make(chan *flight, inFlight-1), over: make(chan struct{}),
 	}
-	l.Leadership = fakeleader.New(term, p.store.Meta().GetLogTime(), func() {
+	l.Leadership = testutil.NewLeadership(term, p.store.Meta().GetLogTime(), func() {
 		select {
 		case l.more <- struct{}{}:
 		default:
@@ -117,7 +117,7 @@ func (l *leadership) run() {
 	}
 }
 
-func (l *leadership) launch(batch []fakeleader.Proposal) *flight {
+func (l *leadership) launch(batch []testutil.Proposal) *flight {
 	var records []*recordv1.Record
 	for _, p := range batch {
 		if p.Record != nil {

@@ -18,7 +18,7 @@ import (
 
 	"writ/actors/account"
 	"writ/actors/entity"
-	"writ/internal/tools/suite"
+	"writ/base/testutil"
 	"writ/persistence"
 	accountv1 "writ/proto/writ/account/v1"
 	"writ/test/check"
@@ -36,7 +36,7 @@ var errEnded = entity.Errorf(entity.OutcomeUnknown, "the process has ended")
 func TestMain(m *testing.M) {
 	cmap.SHARD_COUNT = 1
 	debug.SetGCPercent(400)
-	os.Exit(suite.Main(m, "sim"))
+	os.Exit(testutil.RunSuite(m, "sim"))
 }
 
 // TestSeeds runs SIM_SEEDS worlds (default 20) from SIM_FIRST on until one fails, or

@@ -13,7 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 	"writ/test/servers"
@@ -137,7 +137,7 @@ func (f *failovers) awaitEffectAbove(amount int64) {
 
 // linger lets the workload run for a random time.
 func (f *failovers) linger() {
-	pause.For(f.t.Context(), time.Duration(f.dice.IntN(300))*time.Millisecond)
+	syncutil.Sleep(f.t.Context(), time.Duration(f.dice.IntN(300))*time.Millisecond)
 }
 
 func (f *failovers) connectTo(db *servers.Database) *pgx.Conn {
@@ -185,7 +185,7 @@ func (f *failovers) transact(conn *pgx.Conn, dice *rand.Rand) error {
 		if err := f.insert(ctx, conn, dice.IntN(3)); err != nil {
 			return err
 		}
-		pause.For(ctx, time.Duration(dice.IntN(80))*time.Millisecond)
+		syncutil.Sleep(ctx, time.Duration(dice.IntN(80))*time.Millisecond)
 	}
 	end := "commit"
 	if dice.IntN(8) == 0 {

@@ -17,7 +17,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/internal/tools/adminclient"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
@@ -75,7 +75,7 @@ func (k kafkaRig) begin(topic string, records ...*kgo.Record) func(kgo.Transacti
 // awaitEvents waits until a topic has n distinct events of an account, and returns their sequence numbers in order.
 func (k kafkaRig) awaitEvents(topic, account string, n int) (sequences []int) {
 	k.t.Helper()
-	ctx, cancel := context.WithTimeout(k.t.Context(), wait.Timeout)
+	ctx, cancel := context.WithTimeout(k.t.Context(), testutil.WaitTimeout)
 	defer cancel()
 	consumer, seen := k.kafka.Client(k.t, kgo.ConsumeTopics(topic)), map[string]bool{}
 	defer consumer.Close()
@@ -141,7 +141,7 @@ func transactions(k kafkaRig) {
 	k.awaitRemaining(topic, 3)
 	if os.Getenv("WRIT_LONG") != "" {
 		overAMinute := regexp.MustCompile(`writ_source_lag_seconds{source="transactions"} ([7-9]\d|\d{3})`)
-		wait.Until(k.t, "the lag shows the transaction", func() bool { return overAMinute.MatchString(k.metrics()) })
+		testutil.WaitUntil(k.t, "the lag shows the transaction", func() bool { return overAMinute.MatchString(k.metrics()) })
 		k.awaitStatus(topic, `failure=""`)
 	}
 	end(kgo.TryAbort)

@@ -20,7 +20,7 @@ import (
 
 	"writ/actors/account"
 	"writ/actors/client"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/node"
 	"writ/internal/tools/adminclient"
 	accountv1 "writ/proto/writ/account/v1"
@@ -92,7 +92,7 @@ func (r *rig) must(err error) {
 // await polls: operators' calls have no stream to wait on.
 func (r *rig) await(try func(context.Context) error) {
 	r.t.Helper()
-	wait.For(r.t, func(ctx context.Context) (struct{}, error) { return struct{}{}, try(ctx) })
+	testutil.WaitFor(r.t, func(ctx context.Context) (struct{}, error) { return struct{}{}, try(ctx) })
 }
 
 func (r *rig) setSecret(name, value string) {

@@ -14,9 +14,9 @@ import (
 	"sync"
 	"time"
 
-	"writ/base/advice"
 	"writ/base/format"
-	"writ/base/userjson"
+	"writ/base/textutil"
+	"writ/connectors"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -63,7 +63,7 @@ func Parse(file []byte) (map[string]string, error) {
 }
 
 func decode(file []byte, into any) error {
-	text, err := userjson.Object(file)
+	text, err := textutil.JSONObject(file)
 	if err != nil {
 		return err
 	}
@@ -271,7 +271,7 @@ func examine(ctx context.Context, class Class, info *nodev1.DefinitionInfo, chec
 	// Run the check before reading the health, because a successful check may clear a known problem.
 	if check {
 		warn := func(text string) { info.Warnings = append(info.Warnings, text) }
-		if err := class.Check(advice.WithListener(ctx, warn), info.GetName()); err != nil {
+		if err := class.Check(connectors.WithAdviceListener(ctx, warn), info.GetName()); err != nil {
 			info.Problems = append(info.Problems, strings.ToValidUTF8(err.Error(), "?"))
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/base/configfile"
+	"writ/base/textutil"
 )
 
 const (
@@ -58,7 +58,7 @@ func readSecret(dir, name string) (string, error) {
 	case err == nil && (!info.Mode().IsRegular() || info.Size() > maxSecret):
 		return "", fmt.Errorf("%s must be a file of at most %d bytes", path, maxSecret)
 	}
-	file, err := configfile.Read(path)
+	file, err := textutil.ReadFile(path)
 	if err != nil {
 		return "", err
 	}

@@ -13,7 +13,7 @@ import (
 	"writ/base/commandjson"
 	"writ/base/entityext"
 	"writ/base/fieldtype"
-	"writ/base/truncate"
+	"writ/base/textutil"
 	"writ/base/workerproto"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
@@ -32,7 +32,7 @@ func ReplyHeaders() map[string]string { return map[string]string{protobufHeader:
 // RejectionHeaders returns the headers of the answer to a request that a sink function has rejected.
 func RejectionHeaders(r *workerproto.Rejection) map[string]string {
 	const maxText = 1024
-	return map[string]string{reasonHeader: truncate.UTF8(cmp.Or(r.Reason, "REJECTED"), maxText), messageHeader: truncate.UTF8(r.Message, maxText)}
+	return map[string]string{reasonHeader: textutil.Truncate(cmp.Or(r.Reason, "REJECTED"), maxText), messageHeader: textutil.Truncate(r.Message, maxText)}
 }
 
 // HasProtobufBody reports whether an answer's body is the reply of a sink function.

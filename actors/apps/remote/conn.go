@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/base/bearer"
+	"writ/base/credential"
 	"writ/base/fault/boundary"
 	"writ/base/workerproto"
 )
@@ -28,7 +28,7 @@ const (
 	frameBytes = 1 << 20
 	// controlBytes limits the size of a frame from a worker that has no unanswered tasks, and so has no
 	// results to send. It has room for a token in which JSON escapes every character with a backslash.
-	controlBytes = 4<<10 + 2*bearer.MaxBytes
+	controlBytes = 4<<10 + 2*credential.MaxTokenBytes
 	// statusBytes takes its place for a worker that lists its orphans, and whose reply can cross a call's release.
 	statusBytes = workerproto.MaxHeader
 	// callGrace is how much longer a late worker stays connected while its sink functions run. Without the connection,

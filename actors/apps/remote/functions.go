@@ -10,10 +10,9 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/base/codefailure"
 	"writ/base/fault/boundary"
-	"writ/base/storedtext"
-	"writ/base/unwanted"
+	"writ/base/observe"
+	"writ/base/record"
 	"writ/base/workerproto"
 )
 
@@ -64,7 +63,7 @@ func (e *RunningError) Result() (*workerproto.Result, []byte, error) {
 	return e.call.result()
 }
 
-func (e *RunningError) Error() string { return storedtext.NotReturned + e.cause.Error() }
+func (e *RunningError) Error() string { return record.NotReturned + e.cause.Error() }
 func (e *RunningError) Unwrap() error { return e.cause }
 
 // functionCall is one call of a sink function, or a claim to one. The pool's mutex protects its mutable fields.
@@ -100,7 +99,7 @@ func (f *functionCall) hasTicket() bool { return f.call.Ticket != "" }
 
 // Call runs a sink function in a worker of the kind that has emitted the request, or takes it over if the context's
 // [Custody] says so. It returns the function's result and encoded reply. The context must have a deadline. Its
-// [unwanted.Notice] is passed on to the function.
+// [workerproto.UnwantedNotice] is passed on to the function.
 func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCall, request []byte) (*workerproto.Result, []byte, error) {
 	// A function can kill its worker as a handler can, so its repetitions are confined in the same way. They are
 	// never refused, because the other calls that died with that worker look alike.
@@ -226,7 +225,7 @@ func (p *Pool) follow(ctx context.Context, t *task, f *functionCall, custody *Cu
 			f.awaitArrival()
 			return nil, nil, &RunningError{Ended: f.done, Released: true, cause: cause}
 		case cause != nil:
-			return nil, nil, &RunningError{Ended: f.done, cause: cause, call: f, task: t, notice: unwanted.Notice(ctx)}
+			return nil, nil, &RunningError{Ended: f.done, cause: cause, call: f, task: t, notice: workerproto.UnwantedNotice(ctx)}
 		case !errors.Is(f.failure, errLost):
 			if f.refused {
 				custody.Change(Ended, Refused)
@@ -253,7 +252,7 @@ func (p *Pool) follow(ctx context.Context, t *task, f *functionCall, custody *Cu
 
 // await waits until a call is done, and otherwise returns why it has stopped waiting.
 func (f *functionCall) await(ctx context.Context, custody *Custody) error {
-	for notice, timeout := unwanted.Notice(ctx), ctx.Done(); ; {
+	for notice, timeout := workerproto.UnwantedNotice(ctx), ctx.Done(); ; {
 		select {
 		case <-f.done:
 			return nil
@@ -316,8 +315,8 @@ func (f *functionCall) result() (*workerproto.Result, []byte, error) {
 	}
 	if hasRaised(result) {
 		caller := entity.Ref{Tenant: f.call.Tenant, Kind: f.call.Source.Kind, ID: f.call.Source.ID}
-		code := codefailure.Code{Handler: f.call.Message.Type, Sink: f.call.Sink}
-		f.conn.pool.cfg.Failures.Add(caller, code, codefailure.Cause{Message: *result.Error, Stack: result.Stack, Worker: f.conn.Name})
+		code := observe.FailedCode{Handler: f.call.Message.Type, Sink: f.call.Sink}
+		f.conn.pool.cfg.Failures.Add(caller, code, observe.FailureCause{Message: *result.Error, Stack: result.Stack, Worker: f.conn.Name})
 	}
 	if result.Reply == nil {
 		return result, nil, nil

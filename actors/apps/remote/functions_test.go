@@ -11,7 +11,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/base/unwanted"
 	"writ/base/workerproto"
 	sinkv1 "writ/proto/writ/sink/v1"
 	v1 "writ/test/proto/writ/conformance/v1"
@@ -135,7 +134,7 @@ func TestAFunctionThatStopsHasAnUnknownOutcome(t *testing.T) {
 		r.connect(stopsWhenTold, withFunctions)
 		notice := make(chan struct{})
 		time.AfterFunc(time.Minute, func() { close(notice) })
-		ctx, cancel := context.WithTimeout(unwanted.With(t.Context(), notice), time.Hour)
+		ctx, cancel := context.WithTimeout(workerproto.WithUnwanted(t.Context(), notice), time.Hour)
 		defer cancel()
 		if result, _, err := r.Call(ctx, r.kind, workerproto.FunctionCall{}, nil); err != nil || result.Error == nil || result.NotYet != nil {
 			t.Errorf("got %+v, %v", result, err)
@@ -147,7 +146,7 @@ func TestAFunctionIsToldAfterItsTimeout(t *testing.T) {
 	withRig(t, func(t *testing.T, r rig) {
 		r.connect(stopsWhenTold, withFunctions)
 		notice := make(chan struct{})
-		ctx, cancel := context.WithTimeout(unwanted.With(t.Context(), notice), time.Second)
+		ctx, cancel := context.WithTimeout(workerproto.WithUnwanted(t.Context(), notice), time.Second)
 		defer cancel()
 		_, _, err := r.Call(ctx, r.kind, workerproto.FunctionCall{}, nil)
 		running, ok := errors.AsType[*RunningError](err)

@@ -11,11 +11,11 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/actors/entity"
-	"writ/base/codefailure"
 	"writ/base/commandjson"
 	"writ/base/entityext"
 	"writ/base/fieldtype"
-	"writ/base/truncate"
+	"writ/base/observe"
+	"writ/base/textutil"
 	"writ/base/workerproto"
 	appv1 "writ/proto/writ/app/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -183,11 +183,11 @@ func (h *call) FailIfTooLarge(err error) {
 	if entity.ReasonOf(err) != entity.TooLarge || h.frame == nil || h.frame.from == nil {
 		return
 	}
-	code := codefailure.Code{Handler: string(proto.MessageName(h.message))}
+	code := observe.FailedCode{Handler: string(proto.MessageName(h.message))}
 	if run := entityext.SagaIfAny(h.c); run != nil && run.Input != nil {
 		code.Step = run.Input.Step
 	}
-	h.pool.cfg.Failures.Add(h.c.Self(), code, codefailure.Cause{Message: err.Error(), Worker: h.frame.from.Name})
+	h.pool.cfg.Failures.Add(h.c.Self(), code, observe.FailureCause{Message: err.Error(), Worker: h.frame.from.Name})
 	h.Fail()
 }
 
@@ -351,7 +351,7 @@ func (h *call) refusal(r *workerproto.Result) error {
 	case r.Error != nil:
 		h.fail(Exception)
 		// The runtime treats it like a compiled handler's panic.
-		panic(codefailure.Cause{Message: PanicPrefix + truncate.UTF8(*r.Error, maxErrorText), Stack: truncate.UTF8(r.Stack, maxErrorText)})
+		panic(observe.FailureCause{Message: PanicPrefix + textutil.Truncate(*r.Error, maxErrorText), Stack: textutil.Truncate(r.Stack, maxErrorText)})
 	case r.Reject != nil && h.role == Query && r.Reject.Reason == "":
 		return errors.New(r.Reject.Message)
 	case r.Reject != nil:

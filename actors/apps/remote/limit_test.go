@@ -7,8 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"writ/base/pause"
 	"writ/base/problem"
+	"writ/base/syncutil"
 )
 
 func TestAppsShareTheLimitOfWorkers(t *testing.T) {
@@ -47,7 +47,7 @@ func TestAppsShareTheLimitOfWorkers(t *testing.T) {
 			connect(1, fmt.Sprint("invented", i), "hash")
 		}
 		expect(3, 3)
-		pause.For(t.Context(), 2*limitListed)
+		syncutil.Sleep(t.Context(), 2*limitListed)
 		if list := r.Problems(); len(list) > 0 {
 			t.Fatalf("the limit is still listed: %v", list)
 		}

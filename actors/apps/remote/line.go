@@ -3,7 +3,6 @@ package remote
 import (
 	"time"
 
-	"writ/base/delay"
 	"writ/base/fair"
 )
 
@@ -26,7 +25,7 @@ const (
 // tenants take turns in it. The pool's mutex protects it.
 type line struct {
 	tasks fair.Queue[*task]
-	bound delay.Bound
+	bound fair.Bound
 	// window limits the steps (handler calls) in one frame.
 	window   int
 	answered time.Time // when the worker has last answered a frame of this line
@@ -55,8 +54,8 @@ func (l *line) younger(t *task) int {
 
 func (t *task) firstAttempt() time.Time { return t.queued.Add(-time.Duration(t.seniority)) }
 
-func (t *task) work() delay.Work {
-	return delay.Work{Owner: fair.Owner{Tenant: t.ref.Tenant, Kind: t.ref.Kind}, Deadline: t.deadline, Seniority: t.seniority}
+func (t *task) work() fair.Work {
+	return fair.Work{Owner: fair.Owner{Tenant: t.ref.Tenant, Kind: t.ref.Kind}, Deadline: t.deadline, Seniority: t.seniority}
 }
 
 // admits reports whether a new task can expect its results in time.

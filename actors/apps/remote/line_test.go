@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"writ/base/delay"
 	"writ/base/entityext"
+	"writ/base/fair"
 	"writ/base/problem"
 	"writ/base/workerproto"
 	v1 "writ/test/proto/writ/conformance/v1"
@@ -33,7 +33,7 @@ type urgency struct {
 func (u urgency) Deadline() time.Time         { return u.deadline }
 func (u urgency) Background() <-chan struct{} { return u.awaited }
 
-func (urgency) Seniority() delay.Seniority { return 0 }
+func (urgency) Seniority() fair.Seniority { return 0 }
 
 func background() urgency { return urgency{awaited: make(chan struct{})} }
 

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/base/codefailure"
 	"writ/base/fair"
+	"writ/base/observe"
 	"writ/base/workerproto"
 )
 
@@ -43,7 +43,7 @@ type Config struct {
 	// ResumeLane has a lane delivered soon, if this node leads its emitter. It must not block, and may be nil.
 	ResumeLane func(source, destination entity.Ref)
 	// Failures gets the failures of sink functions. It may be nil.
-	Failures *codefailure.Log
+	Failures *observe.FailureLog
 	// Direct answers each frame of tasks in place of a connected worker. Only tests set it.
 	Direct func(tasks *workerproto.Frame) (results *workerproto.Frame, err error)
 }

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/actors/entity"
-	"writ/base/truncate"
+	"writ/base/textutil"
 	"writ/base/workerproto"
 )
 
@@ -279,8 +279,8 @@ func (h *call) log(lines []workerproto.LogLine) {
 		_ = level.UnmarshalText([]byte(line.Level)) // an unknown level stays info
 		var attrs []slog.Attr
 		for _, name := range slices.Sorted(maps.Keys(line.Attrs))[:min(len(line.Attrs), maxLogAttrs)] {
-			attrs = append(attrs, slog.String(truncate.UTF8(name, maxLogText), truncate.UTF8(line.Attrs[name], maxLogText)))
+			attrs = append(attrs, slog.String(textutil.Truncate(name, maxLogText), textutil.Truncate(line.Attrs[name], maxLogText)))
 		}
-		h.c.Log().LogAttrs(context.Background(), level, truncate.UTF8(line.Message, maxLogText), attrs...)
+		h.c.Log().LogAttrs(context.Background(), level, textutil.Truncate(line.Message, maxLogText), attrs...)
 	}
 }

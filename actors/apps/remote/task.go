@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/base/delay"
 	"writ/base/entityext"
 	"writ/base/fair"
 	"writ/base/workerproto"
@@ -37,7 +36,7 @@ type task struct {
 	// awaited is nil for a client's message. See entityext.Urgency.
 	awaited   <-chan struct{}
 	deadline  time.Time
-	seniority delay.Seniority
+	seniority fair.Seniority
 	// failedOn holds the connections on which the first message has failed, the latest last.
 	failedOn []uint64
 	// These are set once a worker has been chosen.

@@ -5,7 +5,7 @@ import (
 	"strconv"
 
 	"writ/actors/entity"
-	"writ/base/cause"
+	"writ/base/record"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -14,9 +14,9 @@ import (
 func CauseOf(ref entity.Ref, s *recordv1.Saga, at Place) []byte {
 	call := at.Call
 	if call.GetKey() != "" {
-		return cause.Of(nil, 0, "key", ref.Tenant, call.GetKind(), call.GetId(), call.GetKey())
+		return record.Cause(nil, 0, "key", ref.Tenant, call.GetKind(), call.GetId(), call.GetKey())
 	}
-	return cause.Of(s.GetCause(), uint64(call.GetRetries()), "call", ref.Tenant, ref.Kind, ref.ID,
+	return record.Cause(s.GetCause(), uint64(call.GetRetries()), "call", ref.Tenant, ref.Kind, ref.ID,
 		s.GetSteps()[at.Step].GetName(), strconv.Itoa(Run(s, at.Step)), strconv.Itoa(at.Position), strconv.FormatBool(at.Undo))
 }
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"writ/actors/entity"
-	"writ/base/lineage"
+	"writ/base/metastate"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -19,7 +19,7 @@ func (m *Machine) lossesAt(at Place) (found []*nodev1.LaneLosses) {
 		return nil
 	}
 	for _, losses := range m.Restore.GetLosses() {
-		fence := cmp.Or(losses.GetFencedAt(), lineage.FenceTime(m.Restore))
+		fence := cmp.Or(losses.GetFencedAt(), metastate.FenceTime(m.Restore))
 		began := m.Epoch < losses.GetEpoch() || m.CausedAt <= fence
 		if began && (m.Steps[at.Step].GetEarliest() <= fence || m.Restore.GetPaused()) {
 			found = append(found, losses)
@@ -39,9 +39,9 @@ func (m *Machine) holdBack(at Place) bool {
 	if !isUnsent(call) || call.GetSink() || (at.Undo && m.request(at).GetOwnUndos()) {
 		return false
 	}
-	forgotten := lineage.Loss{Source: m.Entity, Destination: m.destination(call), AtSource: true}
+	forgotten := metastate.Loss{Source: m.Entity, Destination: m.destination(call), AtSource: true}
 	for _, losses := range slices.Backward(m.lossesAt(at)) {
-		if call.GetDoubtedEpoch() >= losses.GetEpoch() || !lineage.MayInclude(losses, forgotten) {
+		if call.GetDoubtedEpoch() >= losses.GetEpoch() || !metastate.MayInclude(losses, forgotten) {
 			continue
 		}
 		plan(call)
@@ -63,10 +63,10 @@ func (m *Machine) doubtPending() {
 		if m.holdBack(at) || at.Call.GetState() != recordv1.SagaCall_OPEN {
 			continue
 		}
-		request := lineage.Loss{Source: m.Entity, Destination: m.destination(at.Call)}
-		answer := lineage.Loss{Source: request.Destination, Destination: m.Entity}
+		request := metastate.Loss{Source: m.Entity, Destination: m.destination(at.Call)}
+		answer := metastate.Loss{Source: request.Destination, Destination: m.Entity}
 		at.Call.MaybeLost = slices.ContainsFunc(m.lossesAt(at), func(losses *nodev1.LaneLosses) bool {
-			return lineage.MayInclude(losses, request) || lineage.MayInclude(losses, answer)
+			return metastate.MayInclude(losses, request) || metastate.MayInclude(losses, answer)
 		})
 	}
 }

@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/tools/suite"
+	"writ/base/testutil"
 	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -40,9 +40,9 @@ func TestModel(t *testing.T) {
 
 // TestModelWithOptions explores sagas whose optional handlers and options are drawn independently of each other.
 func TestModelWithOptions(t *testing.T) {
-	seeds := suite.Seeds(120)
+	seeds := testutil.Seeds(120)
 	if os.Getenv("WRIT_LONG") != "" {
-		seeds = suite.InTurn(t, suite.Seeds(20_000))
+		seeds = testutil.InTurn(t, testutil.Seeds(20_000))
 	}
 	for _, seed := range seeds {
 		x := &explorer{t: t, seen: map[node]bool{}, reached: map[string]int{}, design: drawDesign(rand.New(rand.NewPCG(seed, 0)))}

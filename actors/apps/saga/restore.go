@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"writ/actors/entity"
-	"writ/base/lineage"
+	"writ/base/metastate"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -16,7 +16,7 @@ func IsHeld(s *recordv1.Saga, latest *nodev1.Restore) bool {
 	if s.GetOrphaned() && s.GetAwaitsParent() {
 		return true
 	}
-	return IsOpen(s) && max(s.GetEpoch(), s.GetReleasedEpoch()) < latest.GetEpoch() && (s.GetReachesSink() || len(latest.GetSinks()) > 0 || lineage.WasForced(latest))
+	return IsOpen(s) && max(s.GetEpoch(), s.GetReleasedEpoch()) < latest.GetEpoch() && (s.GetReachesSink() || len(latest.GetSinks()) > 0 || metastate.WasForced(latest))
 }
 
 // releaseByOperator continues or undoes a held saga.

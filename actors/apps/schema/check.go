@@ -11,7 +11,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/fieldtype"
-	"writ/base/plural"
+	"writ/base/textutil"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -130,7 +130,7 @@ func (c *check) unchecked() {
 			"a reused number may go unnoticed", MaxBytes)
 	}
 	if c.HiddenJobs > 0 {
-		d.add(false, "the fields in the commands of %s were not checked: the token is for another tenant", plural.Count(c.HiddenJobs, "unfinished job"))
+		d.add(false, "the fields in the commands of %s were not checked: the token is for another tenant", textutil.Count(c.HiddenJobs, "unfinished job"))
 	}
 	if c.ListedPerShard > 0 {
 		d.add(false, "only the first %d timers and waiting events of each shard were checked", c.ListedPerShard)

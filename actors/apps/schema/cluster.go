@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/base/timerrole"
+	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -94,10 +94,10 @@ func (c *Cluster) AddCounts(counts []*nodev1.WaitingCount) {
 // AddWaiting counts timers and waiting events by the handler that they need. The field Sagas covers those of sagas.
 func (c *Cluster) AddWaiting(timers []*nodev1.TimerInfo, events []*nodev1.OutboxRow) {
 	for _, t := range timers {
-		switch timerrole.Of(t.GetName(), t.GetTimer()) {
-		case timerrole.Schedule: // a deploy replaces it
-		case timerrole.OpenSaga, timerrole.EndedSaga, timerrole.KeyClaim:
-		case timerrole.Ordinary, timerrole.PendingReply, timerrole.PostponedRequest:
+		switch record.RoleOf(t.GetName(), t.GetTimer()) {
+		case record.Schedule: // a deploy replaces it
+		case record.OpenSaga, record.EndedSaga, record.KeyClaim:
+		case record.OrdinaryTimer, record.PendingReply, record.PostponedRequest:
 			if t.GetTimer().GetReply().GetSaga() != "" {
 				continue
 			}

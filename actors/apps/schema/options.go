@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/base/plural"
+	"writ/base/textutil"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -102,7 +102,7 @@ func (k *kindDiff) readModel() {
 		removed := k.cluster.Stored[kind].GetJournals()[name].GetRemoved()
 		if removed > 0 && !k.def.AllowsGaps() {
 			k.add(false, "revision %d cannot be complete, and would never serve: retention or deletions have removed %s of journal %q of kind %q; "+
-				"to accept that, add the option entity.AllowGaps", is, plural.Of(removed, "entry", "entries"), name, kind)
+				"to accept that, add the option entity.AllowGaps", is, textutil.Plural(removed, "entry", "entries"), name, kind)
 		}
 	}
 }

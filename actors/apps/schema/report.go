@@ -13,7 +13,7 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/base/plural"
+	"writ/base/textutil"
 )
 
 // Report lists what would change if a binary were deployed to a cluster.
@@ -104,22 +104,22 @@ func (c *Change) set(part *string, format string, args ...any) *Change {
 func (c Change) String() string {
 	var parts []string
 	if c.States > 0 {
-		parts = append(parts, plural.Count(c.States, "state"))
+		parts = append(parts, textutil.Count(c.States, "state"))
 	}
 	if c.Tables > 0 {
-		parts = append(parts, plural.Count(c.Tables, "table"))
+		parts = append(parts, textutil.Count(c.Tables, "table"))
 	}
 	if c.JournalEntries > 0 {
-		parts = append(parts, plural.Of(c.JournalEntries, "journal entry", "journal entries"))
+		parts = append(parts, textutil.Plural(c.JournalEntries, "journal entry", "journal entries"))
 	}
 	if c.Timers+c.Events > 0 {
-		parts = append(parts, plural.Count(c.Timers, "timer"), plural.Count(c.Events, "waiting event"))
+		parts = append(parts, textutil.Count(c.Timers, "timer"), textutil.Count(c.Events, "waiting event"))
 	}
 	if c.Jobs > 0 {
-		parts = append(parts, plural.Count(c.Jobs, "unfinished job"))
+		parts = append(parts, textutil.Count(c.Jobs, "unfinished job"))
 	}
 	if c.Sagas > 0 {
-		parts = append(parts, plural.Count(c.Sagas, "open saga"))
+		parts = append(parts, textutil.Count(c.Sagas, "open saga"))
 	}
 	text := c.Subject + ": " + c.Text + "."
 	switch last := len(parts) - 1; last {

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/base/fieldtype"
-	"writ/base/plural"
+	"writ/base/textutil"
 	nodev1 "writ/proto/writ/node/v1"
 	schemav1 "writ/proto/writ/schema/v1"
 )
@@ -154,7 +154,7 @@ func (c *check) judgeValues(changes []Change) ([]Change, error) {
 		}
 		enum, example := fieldtype.Of(change.restricts).IsEnum(), found.GetExamples()[at]
 		change.Breaks, change.ofLibrary = true, false
-		where := plural.Count(found.GetCounts()[name], "stored message")
+		where := textutil.Count(found.GetCounts()[name], "stored message")
 		if example.GetId() != "" { // a token without the permission view gets no examples
 			where += fmt.Sprintf(", such as the %s of %s/%s in tenant %s", example.GetPlace(), example.GetKind(), example.GetId(), example.GetTenant())
 		}

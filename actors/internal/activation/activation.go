@@ -13,7 +13,6 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
-	"writ/actors/internal/ports"
 	"writ/actors/internal/purge"
 	"writ/actors/internal/relay"
 	"writ/actors/internal/timerqueue"
@@ -31,7 +30,7 @@ type activation struct {
 	node       *Node
 	cfg        *config.Config
 	shard      *Shard
-	leadership ports.Leadership
+	leadership config.Leadership
 	backlog    *relay.Backlog
 	supervisor Supervisor
 	usage      *Usage
@@ -112,7 +111,7 @@ const (
 // New returns the actor of the given entity for one term. The actor keeps *usage up to date for the shard
 // actor.
 func New(
-	n *Node, s *Shard, leadership ports.Leadership, backlog *relay.Backlog, ref entity.Ref, usage *Usage, supervisor Supervisor,
+	n *Node, s *Shard, leadership config.Leadership, backlog *relay.Backlog, ref entity.Ref, usage *Usage, supervisor Supervisor,
 ) actor.Actor {
 	kinds := entityext.Of(n.cfg.Registry).Load()
 	a := &activation{
@@ -210,7 +209,7 @@ func (a *activation) attr() slog.Attr { return slog.String("entity", a.ref.Strin
 func (a *activation) failLoad(err error) {
 	a.cfg.LogReadError("cannot read an entity", err, a.attr())
 	if !shardmap.IsSealed(err) {
-		a.cfg.Metrics.Add(ports.LoadFailures, "", 1)
+		a.cfg.Metrics.Add(config.LoadFailures, "", 1)
 	}
 	a.loadErr = err
 	a.stopAccepting()

@@ -4,14 +4,14 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/base/entityext"
-	"writ/base/timerrole"
+	"writ/base/record"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
 // deadlineHandler returns the handler that the kind has defined for the deadline of the pending reply that
 // the timer represents. It returns nil if there is no such handler, or if the timer is an ordinary one.
 func (a *activation) deadlineHandler(timer *recordv1.Timer) *entity.Handler {
-	if timerrole.Of("", timer) != timerrole.PendingReply || a.def == nil {
+	if record.RoleOf("", timer) != record.PendingReply || a.def == nil {
 		return nil
 	}
 	if command := a.def.Command(timer.GetMessage().GetType()); command != nil {
@@ -44,7 +44,7 @@ func (t *timers) fireDeadline(c *admission.Call, h *entity.Handler, fired *fired
 // expiring returns the deferred reply whose deadline triggered this handler run. If something else triggered
 // the run, it returns the zero namedReply.
 func (d *decision) expiring() namedReply {
-	if d.fired == nil || timerrole.Of(d.fired.name, d.fired.timer) != timerrole.PendingReply {
+	if d.fired == nil || record.RoleOf(d.fired.name, d.fired.timer) != record.PendingReply {
 		return namedReply{}
 	}
 	return namedReply{d.fired.name, d.fired.timer}

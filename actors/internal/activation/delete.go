@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"writ/actors/internal/admission"
-	"writ/base/timerrole"
+	"writ/base/record"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -40,7 +40,7 @@ func (a *activation) stopTimers(c *admission.Call) {
 	}
 	changes := &timerChanges{}
 	for _, name := range append(slices.Sorted(maps.Keys(a.timers.pending)), names...) {
-		if timerrole.Of(name, nil).Rules().OnDeletion == timerrole.Cancelled && len(changes.names) < a.cfg.Limits.Timers {
+		if record.RoleOf(name, nil).Rules().OnDeletion == record.Cancelled && len(changes.names) < a.cfg.Limits.Timers {
 			changes.put(name, nil)
 		}
 	}

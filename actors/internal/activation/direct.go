@@ -13,13 +13,12 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
-	"writ/actors/internal/ports"
+	"writ/actors/internal/config"
 	"writ/actors/internal/small"
 	"writ/actors/sink"
 	"writ/base/fault/boundary"
-	"writ/base/pause"
 	"writ/base/protoref"
-	"writ/base/stack"
+	"writ/base/syncutil"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -81,7 +80,7 @@ func (ds *directCalls) begin(d *decision, p *proposal) {
 			continue
 		}
 		d.size += size
-		a.cfg.Metrics.Add(ports.DirectCalls, "", 1)
+		a.cfg.Metrics.Add(config.DirectCalls, "", 1)
 		open.attempt.Store(dc.attempt)
 		dc.attempt.Bind(a.leadership.Context().Done(), a.current.version+1)
 		row.Direct = &recordv1.DirectAttempt{Call: call, Started: a.node.sender.NewFence(a.leadership)}
@@ -147,7 +146,7 @@ const (
 // run makes the attempt, unless its commit has failed. It then offers the result to the entity until that is committed, or
 // the leadership ends. It runs in its own goroutine, and reads only those fields of the activation that never change.
 func (dc *directCall) run(commitErr error) {
-	stack.Grow()
+	syncutil.GrowStack()
 	a, release := dc.owner, sync.OnceFunc(dc.release)
 	defer release()
 	ctx, cancel := context.WithCancel(a.leadership.Context())
@@ -172,7 +171,7 @@ func (dc *directCall) run(commitErr error) {
 	}
 	defer time.AfterFunc(maxSlotWait, dc.attempt.Release).Stop()
 	defer time.AfterFunc(maxHandoverWait, release).Stop()
-	for try := 0; try == 0 || pause.For(ctx, pause.Nth(try, a.cfg.Retry.First, a.cfg.Retry.Most)); try++ {
+	for try := 0; try == 0 || syncutil.Sleep(ctx, syncutil.Backoff(try, a.cfg.Retry.First, a.cfg.Retry.Most)); try++ {
 		// After an error, a barrier makes the store show whether the commit has taken effect.
 		if err != nil && await(ctx, a.leadership.Barrier) != nil {
 			continue
@@ -256,8 +255,8 @@ func (ds *directCalls) answer(dc *directCall, done func(error)) error {
 		err = a.commit(&d, func(err error) {
 			if err == nil {
 				a.usage.Pending.Add(-1)
-				a.cfg.Metrics.Add(ports.Confirms, "", 1)
-				a.cfg.Metrics.Add(ports.Applied, "", 1)
+				a.cfg.Metrics.Add(config.Confirms, "", 1)
+				a.cfg.Metrics.Add(config.Applied, "", 1)
 			}
 			done(err)
 		})

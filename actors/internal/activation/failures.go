@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/actors/internal/ports"
-	"writ/base/codefailure"
+	"writ/actors/internal/config"
 	"writ/base/entityext"
+	"writ/base/observe"
 	"writ/base/problem"
 	writv1 "writ/proto/writ/v1"
 )
@@ -39,19 +39,19 @@ type failureRun struct {
 }
 
 // describePanic describes a recovered panic. Call it in the deferred function, where the stack still shows its origin.
-func describePanic(ctx *entity.Context, recovered any) codefailure.Cause {
-	cause, inWorker := recovered.(codefailure.Cause)
+func describePanic(ctx *entity.Context, recovered any) observe.FailureCause {
+	cause, inWorker := recovered.(observe.FailureCause)
 	if !inWorker {
-		cause = codefailure.Cause{Message: fmt.Sprint(recovered), Stack: string(debug.Stack())}
+		cause = observe.FailureCause{Message: fmt.Sprint(recovered), Stack: string(debug.Stack())}
 	}
 	cause.Worker = entityext.Of(ctx).Worker
 	return cause
 }
 
 // noteFailure records that a handler has failed. how is as in handlerError.
-func (n *Node) noteFailure(ref entity.Ref, code codefailure.Code, how string, cause codefailure.Cause) {
+func (n *Node) noteFailure(ref entity.Ref, code observe.FailedCode, how string, cause observe.FailureCause) {
 	n.cfg.Failures.Add(ref, code, cause)
-	n.cfg.Metrics.Add(ports.HandlerFailures, ref.Kind, 1)
+	n.cfg.Metrics.Add(config.HandlerFailures, ref.Kind, 1)
 	if cause.Worker != "" {
 		how += " in worker " + cause.Worker
 	}

@@ -12,15 +12,13 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
-	"writ/actors/internal/ports"
 	"writ/actors/internal/purge"
-	"writ/actors/internal/spanattr"
-	"writ/base/chain"
 	"writ/base/fault"
 	"writ/base/fault/boundary"
+	"writ/base/observe"
 	"writ/base/protoref"
-	"writ/base/storedtext"
-	"writ/base/truncate"
+	"writ/base/record"
+	"writ/base/textutil"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -300,7 +298,7 @@ func (in *inbox) apply(s *inboundLane, event *recordv1.Row, caughtUp *bool) (*no
 		return nil, err
 	}
 	refusal := in.refusalOf(err)
-	endSpan(d.span, spanattr.RefusedError(refusal))
+	endSpan(d.span, observe.RefusedError(refusal))
 	return refusal, nil
 }
 
@@ -359,7 +357,7 @@ func derived(event *recordv1.Row) origin {
 		trace:      event.GetTrace(),
 		parent:     &recordv1.EventId{Source: event.GetSource(), Epoch: event.GetEpoch(), Sequence: event.GetSequence()},
 		hops:       event.GetHops() + 1,
-		chain:      chain.Next(event.GetChain()),
+		chain:      record.NextMark(event.GetChain()),
 		cause:      event.GetCause(),
 		causedAt:   event.GetCausedAt(),
 		awaited:    event.GetAwaited(),
@@ -381,7 +379,7 @@ func (in *inbox) open(event *recordv1.Row, caughtUp *bool) (inv invocation, _ er
 			a.cfg.Limits.Hops, config.LimitName("Hops"))
 	}
 	if a.def == nil {
-		return inv, &refusalError{storedtext.Undefined("kind", a.ref.Kind, a.cfg.Node)}
+		return inv, &refusalError{record.UndefinedRefusal("kind", a.ref.Kind, a.cfg.Node)}
 	}
 	h := a.handlerOf(event)
 	if h == nil && event.GetRequest() == nil {
@@ -398,7 +396,7 @@ func (in *inbox) open(event *recordv1.Row, caughtUp *bool) (inv invocation, _ er
 	if path != "" {
 		// The event has an unknown field, which a newer node wrote. Dropping it would lose information.
 		return inv, refusal(nodev1.Refusal_UNKNOWN_KIND, "event %s has a field that node %s does not know: %s%s",
-			name, a.cfg.Node, truncate.UTF8(path, 256), reserveHint)
+			name, a.cfg.Node, textutil.Truncate(path, 256), reserveHint)
 	}
 	return invocation{handler: h, message: message, inFlightID: eventInFlight(a.ref, event)}, err
 }
@@ -423,7 +421,7 @@ func (in *inbox) refusalOf(err error) *nodev1.Refusal {
 	case entity.ReasonOf(err) == entity.TooLarge:
 		kind = nodev1.Refusal_TOO_LARGE
 	}
-	return &nodev1.Refusal{Kind: kind, Reason: truncate.UTF8(err.Error(), in.a.cfg.Limits.Text)}
+	return &nodev1.Refusal{Kind: kind, Reason: textutil.Truncate(err.Error(), in.a.cfg.Limits.Text)}
 }
 
 // refusalError says why an event cannot reach its handler.
@@ -459,7 +457,7 @@ func (in *inbox) committed(commit *recordv1.Commit) {
 		}
 	}
 	if n := len(commit.GetApplied()); n > 0 {
-		in.a.cfg.Metrics.Add(ports.Applied, "", n)
+		in.a.cfg.Metrics.Add(config.Applied, "", n)
 	}
 }
 

@@ -40,7 +40,7 @@ func commandInFlight(ref entity.Ref, commandType, key string) string {
 }
 
 // callInFlight returns the text that identifies a query, or a command without an idempotency key, while it is being
-// handled (see ports.InFlightJournal). The text includes the payload's fingerprint in place of a key.
+// handled (see config.InFlightJournal). The text includes the payload's fingerprint in place of a key.
 func callInFlight(prefix string, ref entity.Ref, name string, fingerprint []byte) string {
 	b := append(append(make([]byte, 0, 256), prefix...), name...)
 	b = hex.AppendEncode(append(b, ' '), fingerprint)

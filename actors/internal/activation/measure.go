@@ -8,7 +8,7 @@ import (
 
 	"writ/actors/apps/saga"
 	"writ/actors/entity"
-	"writ/base/appmetrics"
+	"writ/base/observe"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -17,7 +17,7 @@ import (
 
 // measurement adds one to a counter, and the time since a moment to a histogram. Either series may be nil.
 type measurement struct {
-	counter, histogram *appmetrics.Series
+	counter, histogram *observe.Series
 	since              int64
 }
 
@@ -30,15 +30,15 @@ func (a *activation) record(m measurement) {
 
 // recordCommit counts a commit that has succeeded.
 func (a *activation) recordCommit(p *proposal) {
-	a.series(nodev1.Series_COMMITS, appmetrics.Key{}).Add(1)
-	a.series(nodev1.Series_COMMIT_BYTES, appmetrics.Key{}).Add(uint64(p.size))
+	a.series(nodev1.Series_COMMITS, observe.Key{}).Add(1)
+	a.series(nodev1.Series_COMMIT_BYTES, observe.Key{}).Add(uint64(p.size))
 	a.record(p.message)
 	for _, m := range p.measurements {
 		a.record(m)
 	}
 }
 
-func (a *activation) series(metric nodev1.Series_Metric, labels appmetrics.Key) *appmetrics.Series {
+func (a *activation) series(metric nodev1.Series_Metric, labels observe.Key) *observe.Series {
 	labels.Metric, labels.Kind = metric, a.ref.Kind
 	return a.cfg.AppMetrics.Series(labels)
 }
@@ -48,11 +48,11 @@ func (a *activation) measureHandler(d *decision, inv invocation, err error) {
 	if a.cfg.AppMetrics == nil || inv.own || inv.step != nil {
 		return
 	}
-	labels := appmetrics.Key{Name: a.handlerName, Part: appmetrics.Event, Outcome: appmetrics.Executed}
+	labels := observe.Key{Name: a.handlerName, Part: observe.Event, Outcome: observe.Executed}
 	if d.fired != nil {
-		labels.Part = appmetrics.Timer
+		labels.Part = observe.Timer
 	} else if inv.caller != nil {
-		labels.Part = appmetrics.Command
+		labels.Part = observe.Command
 	}
 	if err != nil {
 		rejection, rejected := errors.AsType[*entity.Rejection](err)
@@ -60,22 +60,22 @@ func (a *activation) measureHandler(d *decision, inv invocation, err error) {
 			a.countFailure(nodev1.Series_MESSAGES, labels, err)
 			return
 		}
-		labels.Outcome, labels.Reason = appmetrics.Rejected, rejection.Reason
+		labels.Outcome, labels.Reason = observe.Rejected, rejection.Reason
 	}
 	d.message = a.messageMeasurement(labels, d.arrived)
 }
 
-func (a *activation) countFailure(metric nodev1.Series_Metric, labels appmetrics.Key, err error) {
+func (a *activation) countFailure(metric nodev1.Series_Metric, labels observe.Key, err error) {
 	if _, failed := errors.AsType[*handlerError](err); failed {
-		labels.Outcome = appmetrics.Failed
+		labels.Outcome = observe.Failed
 		a.series(metric, labels).Add(1)
 	}
 }
 
-func (a *activation) messageMeasurement(labels appmetrics.Key, since int64) measurement {
+func (a *activation) messageMeasurement(labels observe.Key, since int64) measurement {
 	m := measurement{counter: a.series(nodev1.Series_MESSAGES, labels), since: since}
-	if labels.Part == appmetrics.Command {
-		m.histogram = a.series(nodev1.Series_COMMAND_TIMES, appmetrics.Key{Name: labels.Name})
+	if labels.Part == observe.Command {
+		m.histogram = a.series(nodev1.Series_COMMAND_TIMES, observe.Key{Name: labels.Name})
 	}
 	return m
 }
@@ -88,9 +88,9 @@ func (d *decision) isAnsweredLater() bool {
 // measureOutcome notes the outcome of a command that was not answered by its own handler. The reason is empty unless
 // the command is rejected.
 func (a *activation) measureOutcome(d *decision, messageType, command, reason string, since int64) {
-	labels := appmetrics.Key{Name: a.currentName(command), Part: messageType, Outcome: appmetrics.Executed, Reason: reason}
+	labels := observe.Key{Name: a.currentName(command), Part: messageType, Outcome: observe.Executed, Reason: reason}
 	if reason != "" {
-		labels.Outcome = appmetrics.Rejected
+		labels.Outcome = observe.Rejected
 	}
 	d.measurements = append(d.measurements, a.messageMeasurement(labels, since))
 }
@@ -110,7 +110,7 @@ func (sg *sagas) measureProgress(d *decision, s *openSaga) {
 		return
 	}
 	count := func(metric nodev1.Series_Metric, step *recordv1.SagaStep, outcome, reason string) *measurement {
-		labels := appmetrics.Key{Name: s.Command, Part: step.GetName(), Outcome: outcome, Reason: reason}
+		labels := observe.Key{Name: s.Command, Part: step.GetName(), Outcome: outcome, Reason: reason}
 		d.measurements = append(d.measurements, measurement{counter: a.series(metric, labels)})
 		return &d.measurements[len(d.measurements)-1]
 	}
@@ -124,21 +124,21 @@ func (sg *sagas) measureProgress(d *decision, s *openSaga) {
 		}
 	}
 	for _, ended := range progress.Ended {
-		outcome, reason := appmetrics.Executed, ""
+		outcome, reason := observe.Executed, ""
 		if ended.Refusal != nil {
-			outcome, reason = appmetrics.Rejected, cmp.Or(ended.Refusal.GetReason(), "REJECTED")
+			outcome, reason = observe.Rejected, cmp.Or(ended.Refusal.GetReason(), "REJECTED")
 		} else if ended.Interrupted {
-			outcome, reason = appmetrics.Interrupted, s.Failure.GetReason()
+			outcome, reason = observe.Interrupted, s.Failure.GetReason()
 		}
 		m := count(nodev1.Series_STEPS, ended.Step, outcome, reason)
-		labels := appmetrics.Key{Name: s.Command, Part: ended.Step.GetName(), Outcome: strings.ToLower(ended.Step.GetAction().String())}
+		labels := observe.Key{Name: s.Command, Part: ended.Step.GetName(), Outcome: strings.ToLower(ended.Step.GetAction().String())}
 		m.histogram, m.since = a.series(nodev1.Series_STEP_TIMES, labels), ended.Step.GetAt()
 	}
 	for _, step := range progress.Undone {
-		count(nodev1.Series_STEPS, step, appmetrics.Undone, "")
+		count(nodev1.Series_STEPS, step, observe.Undone, "")
 	}
 	if !saga.IsOpen(s.Saga) {
-		labels := appmetrics.Key{Name: s.Command, Outcome: strings.ToLower(s.State.String())}
+		labels := observe.Key{Name: s.Command, Outcome: strings.ToLower(s.State.String())}
 		d.measurements = append(d.measurements, measurement{histogram: a.series(nodev1.Series_SAGA_TIMES, labels), since: s.Steps[0].GetAt()})
 	}
 }

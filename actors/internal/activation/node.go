@@ -11,11 +11,10 @@ import (
 	"writ/actors/internal/actorsystem"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
-	"writ/actors/internal/ports"
 	"writ/actors/internal/purge"
 	"writ/actors/internal/relay"
 	"writ/actors/internal/timerqueue"
-	"writ/base/truncate"
+	"writ/base/textutil"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -48,7 +47,7 @@ type Node struct {
 // Host gives activations access to the shards of their node.
 type Host struct {
 	// StoreOf returns the store of a hosted shard, or nil.
-	StoreOf func(shard uint32) ports.Store
+	StoreOf func(shard uint32) config.Store
 	// Leads reports whether this node leads a shard.
 	Leads func(shard uint32) bool
 	// Submit passes a call to the actor of a shard, or refuses it.
@@ -77,7 +76,7 @@ func ErrNoReplica(node string, shard uint32) error {
 // Shard holds what the activations of one shard share. It is safe for concurrent use.
 type Shard struct {
 	Number uint32
-	Store  ports.Store
+	Store  config.Store
 	// Life ends when the node stops hosting the shard.
 	Life context.Context //nolint:containedctx // it bounds background work
 	// States is the total encoded size, in bytes, of the shard's entity states that are in memory.
@@ -117,7 +116,7 @@ type Supervisor interface {
 	// Bounce hands a call back to the shard actor, because the activation is stopping and has not started it.
 	Bounce(*admission.Call)
 	// TimerSet reports that a commit has set timers.
-	TimerSet(leadership ports.Leadership, next timerqueue.Earliest)
+	TimerSet(leadership config.Leadership, next timerqueue.Earliest)
 	// Finished reports that the activation has ended its work, so the shard actor can stop it.
 	Finished()
 }
@@ -164,7 +163,7 @@ func (n *Node) CheckRef(tenant string, e *writv1.EntityRef) (entity.Ref, *entity
 	if e, ok := errors.AsType[*entity.Error](err); ok && e.Reason != entity.Invalid {
 		return ref, nil, err
 	} else if err != nil {
-		return ref, nil, entity.Errorf(entity.Invalid, "the kind %q is not defined", truncate.UTF8(ref.Kind, 64))
+		return ref, nil, entity.Errorf(entity.Invalid, "the kind %q is not defined", textutil.Truncate(ref.Kind, 64))
 	}
 	return ref, def, nil
 }

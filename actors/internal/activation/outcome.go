@@ -8,7 +8,7 @@ import (
 	"writ/actors/internal/admission"
 	"writ/actors/internal/nanos"
 	"writ/base/entityext"
-	"writ/base/lineage"
+	"writ/base/metastate"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -69,7 +69,7 @@ func (cmds *commands) outcome(c *admission.Call, o *outcome) {
 	if o.cancel && cmds.answerPending(c, o) || cmds.answerStored(c, o) {
 		return
 	}
-	if o.cancel && lineage.RefusesClients(cmds.a.cfg.Restore()) { // the old cluster may still execute the key
+	if o.cancel && metastate.RefusesClients(cmds.a.cfg.Restore()) { // the old cluster may still execute the key
 		c.Refuse(errNotResumed())
 		return
 	}

@@ -17,12 +17,11 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
-	"writ/actors/internal/ports"
-	"writ/base/codefailure"
-	"writ/base/delay"
 	"writ/base/entityext"
+	"writ/base/fair"
 	"writ/base/fieldtype"
-	"writ/base/truncate"
+	"writ/base/observe"
+	"writ/base/textutil"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -55,10 +54,10 @@ type Query struct {
 	message   proto.Message
 	model     bool      // set if the kind is a read model
 	deadline  time.Time // zero if it is not known
-	seniority delay.Seniority
+	seniority fair.Seniority
 	read      read
 	turn      admission.Turn
-	panicked  *codefailure.Cause // set once the handler has panicked
+	panicked  *observe.FailureCause // set once the handler has panicked
 	// workerResult is set once the handler has run in a worker.
 	workerResult entityext.WorkerResult
 }
@@ -81,7 +80,7 @@ func (n *Node) OpenRead(c *admission.Call, shard uint32, tenant string, body *wr
 func (q *Query) Deadline() time.Time { return q.deadline }
 
 // Seniority implements entityext.Urgency.
-func (q *Query) Seniority() delay.Seniority { return q.seniority }
+func (q *Query) Seniority() fair.Seniority { return q.seniority }
 
 // Background implements entityext.Urgency.
 func (*Query) Background() <-chan struct{} { return nil }
@@ -105,7 +104,7 @@ func (n *Node) newQuery(shard uint32, tenant string, body *writv1.ReadRequest) (
 	name := typeName(body.GetQuery())
 	q.handler = def.Query(name)
 	if q.handler == nil {
-		return nil, n.unlessOutdated(def, entity.Errorf(entity.Invalid, "kind %q has no query %q", def.Name(), truncate.UTF8(name, 256)))
+		return nil, n.unlessOutdated(def, entity.Errorf(entity.Invalid, "kind %q has no query %q", def.Name(), textutil.Truncate(name, 256)))
 	}
 	if size := len(body.GetQuery().GetValue()); size > n.cfg.Limits.Command {
 		return nil, config.TooLarge("query", "Command", size, n.cfg.Limits.Command)
@@ -141,14 +140,14 @@ func (q *Query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
 		}
 		if err != nil {
 			if entity.ReasonOf(err) == entity.HandlerPanic {
-				cause := codefailure.Cause{Message: err.Error()}
+				cause := observe.FailureCause{Message: err.Error()}
 				if q.panicked != nil {
 					cause = *q.panicked
 				}
-				q.node.noteFailure(q.ref, codefailure.Code{Handler: string(proto.MessageName(q.message))}, "failed", cause)
+				q.node.noteFailure(q.ref, observe.FailedCode{Handler: string(proto.MessageName(q.message))}, "failed", cause)
 			}
-			q.node.cfg.Metrics.Add(ports.Refused, string(entity.ReasonOf(err)), 1)
-			q.node.cfg.Metrics.Add(ports.ClientRefused, string(entity.ReasonOf(err)), 1)
+			q.node.cfg.Metrics.Add(config.Refused, string(entity.ReasonOf(err)), 1)
+			q.node.cfg.Metrics.Add(config.ClientRefused, string(entity.ReasonOf(err)), 1)
 			return nil, err
 		}
 	}
@@ -218,7 +217,7 @@ func (q *Query) run(state proto.Message, tables entity.Entries) (result proto.Me
 	}
 	if err != nil {
 		return nil, entity.Errorf(entity.Invalid, "the query was refused: %s",
-			truncate.UTF8(err.Error(), q.node.cfg.Limits.Text))
+			textutil.Truncate(err.Error(), q.node.cfg.Limits.Text))
 	}
 	return result, nil
 }

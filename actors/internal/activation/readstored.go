@@ -2,7 +2,7 @@ package activation
 
 import (
 	"writ/actors/internal/admission"
-	"writ/actors/internal/ports"
+	"writ/actors/internal/config"
 )
 
 // maxStoredRead is the size of the largest state that is read without an activation. A larger one is worth
@@ -16,7 +16,7 @@ type confirmed struct{ shard *Shard }
 // ReadInactive takes a call for an entity that has no activation, if the call is a read that needs none, and
 // reports whether it has. Starting and later evicting an actor would cost more than the read, and would
 // push entities that get commands out of memory. The answer must be passed to [Query.Snapshot].
-func ReadInactive(c *admission.Call, s *Shard, leadership ports.Leadership) bool {
+func ReadInactive(c *admission.Call, s *Shard, leadership config.Leadership) bool {
 	if r, ok := c.Work.(*read); !ok || r.activates {
 		return false
 	}

@@ -8,7 +8,6 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
-	"writ/actors/internal/ports"
 	"writ/base/fault"
 	"writ/base/fault/boundary"
 )
@@ -136,7 +135,7 @@ func (rs *replies) answerWaits(done completion) {
 		case w.first:
 			w.call.Answer(submitResponse(key, result, s.tag, false), nil)
 		default:
-			rs.a.cfg.Metrics.Add(ports.Attached, "", 1)
+			rs.a.cfg.Metrics.Add(config.Attached, "", 1)
 			boundary.Count(boundary.Replayed, 1)
 			w.call.Answer(s.replayed(key, result), nil)
 		}
@@ -156,7 +155,7 @@ func (rs *replies) endWait(w *replyWait) {
 	}
 	w.stop()
 	// Turn off the call's metrics, so that the end of its wait is not counted as a refusal.
-	w.call.Metrics = ports.NoMetrics{}
+	w.call.Metrics = config.NoMetrics{}
 	w.call.Refuse(rs.errPending(entity.OutcomeUnknown, w, "retry with the same key to keep waiting"))
 }
 

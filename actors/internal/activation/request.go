@@ -11,7 +11,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/fieldtype"
-	"writ/base/truncate"
+	"writ/base/textutil"
 )
 
 // typeName returns the full name of the message in an Any.
@@ -30,7 +30,7 @@ func (n *Node) decodePayload(what string, h *entity.Handler, payload []byte) (pr
 		return nil, entity.Errorf(entity.Invalid, "%s %s does not decode: %s", what, name, why)
 	}
 	if path, found := entity.UnknownField(message); found {
-		path = truncate.UTF8(path, 256)
+		path = textutil.Truncate(path, 256)
 		return nil, entity.Errorf(entity.Invalid,
 			"%s %s has a field that this node does not know: %s; upgrade the nodes before the clients", what, name, path).With("field", path)
 	}

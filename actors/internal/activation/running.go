@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/actors/internal/ports"
-	"writ/base/plural"
+	"writ/actors/internal/config"
 	"writ/base/problem"
+	"writ/base/textutil"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -20,7 +20,7 @@ func (n *Node) WatchHandlers(now time.Time) {
 			text = "a handler has not returned: it is a query, and blocks only its caller"
 		}
 		n.cfg.Logger.Error(text, one.Attrs()...)
-		n.cfg.Metrics.Add(ports.HandlersHung, "", 1)
+		n.cfg.Metrics.Add(config.HandlersHung, "", 1)
 	}
 }
 
@@ -34,7 +34,7 @@ func (n *Node) HungHandlers() (list []*writv1.Problem) {
 		oldest := slices.MinFunc(hung, func(a, b runningHandler[*Shard]) int { return a.Since.Compare(b.Since) })
 		list = append(list, problem.New(problem.HandlersHung, &writv1.Subject{Node: n.cfg.Node, Kind: kind},
 			"%s of kind %q did not return. The oldest has been handling %s for %s for %v",
-			plural.Count(len(hung), "handler"), kind, oldest.Message, oldest.Ref, time.Since(oldest.Since).Round(time.Second)))
+			textutil.Count(len(hung), "handler"), kind, oldest.Message, oldest.Ref, time.Since(oldest.Since).Round(time.Second)))
 	}
 	return list
 }

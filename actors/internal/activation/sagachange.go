@@ -14,7 +14,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/base/entityext"
-	"writ/base/lineage"
+	"writ/base/metastate"
 	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -207,7 +207,7 @@ func (sg *sagas) planChange(d *decision, req *saga.ChangeRequest) error {
 // mayBeLost reports whether a forced recovery may have lost an open call, or its answer.
 func (sg *sagas) mayBeLost(s *openSaga, call *recordv1.SagaCall) bool {
 	r := sg.a.cfg.Restore()
-	predates := s.Epoch < r.GetEpoch() && lineage.WasForced(r) && max(call.GetSentAt(), call.GetAnsweredAt()) <= r.GetRestoredAt()
+	predates := s.Epoch < r.GetEpoch() && metastate.WasForced(r) && max(call.GetSentAt(), call.GetAnsweredAt()) <= r.GetRestoredAt()
 	return (predates || call.GetMaybeLost()) && !sg.isInLane(s, call)
 }
 

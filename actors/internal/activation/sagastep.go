@@ -12,10 +12,9 @@ import (
 	"writ/actors/apps/saga"
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
-	"writ/base/appmetrics"
-	"writ/base/cause"
 	"writ/base/entityext"
-	"writ/base/timerrole"
+	"writ/base/observe"
+	"writ/base/record"
 	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -28,14 +27,14 @@ import (
 var errUnknownStep = errors.New("this node does not know the saga or its step" + reserveHint)
 
 func (sg *sagas) inFlightID(s *openSaga) string {
-	return commandInFlight(sg.a.ref, timerCommands+s.Command, timerrole.OpenSagaPrefix+s.Id)
+	return commandInFlight(sg.a.ref, timerCommands+s.Command, record.OpenSagaPrefix+s.Id)
 }
 
 // answered stores the answer that an event brings to a saga.
 func (sg *sagas) answered(d *decision, event *recordv1.Row, raw *sinkv1.Answer) error {
 	salvaged, chain := d.from.salvaged, d.from.chain
 	id, call := event.GetAnswers().GetSaga(), event.GetAnswers().GetCall()
-	record := func(s *openSaga, answer saga.Answer) bool {
+	rec := func(s *openSaga, answer saga.Answer) bool {
 		if s.IsMisdirected(call, event.GetSource()) {
 			return false
 		}
@@ -47,18 +46,18 @@ func (sg *sagas) answered(d *decision, event *recordv1.Row, raw *sinkv1.Answer) 
 		return s.Answered(call, answer)
 	}
 	// Copying and encoding a saga for each answer of a wide join would take time in proportion to the square of its width.
-	if timer := sg.a.sharedSaga(timerrole.OpenSagaPrefix+id, len(raw.GetBody())); timer != nil && d.mergeable {
+	if timer := sg.a.sharedSaga(record.OpenSagaPrefix+id, len(raw.GetBody())); timer != nil && d.mergeable {
 		s := sg.open(timer, d.now)
 		if answer, err := sg.readAnswer(s, event, raw); err == nil && s.IsPartial(call, answer) {
-			record(s, answer)
-			sg.a.shared.changedInPlace(timerrole.OpenSagaPrefix+id, len(raw.GetBody()))
+			rec(s, answer)
+			sg.a.shared.changedInPlace(record.OpenSagaPrefix+id, len(raw.GetBody()))
 			d.own = &timerChanges{} // so that the answer's mark joins that record
 			return nil
 		}
 	}
 	return sg.receive(d, id, func(s *openSaga) (bool, error) {
 		answer, err := sg.readAnswer(s, event, raw)
-		return err == nil && record(s, answer), err
+		return err == nil && rec(s, answer), err
 	})
 }
 
@@ -140,12 +139,12 @@ func (sg *sagas) decide(d *decision, s *openSaga, task *saga.Task, parent *recor
 	if task != nil {
 		occurrence := s.Occurrence(task)
 		if err := sg.run(d, s, task); err != nil {
-			sg.a.countFailure(nodev1.Series_STEPS, appmetrics.Key{Name: s.Command, Part: task.Step}, err)
+			sg.a.countFailure(nodev1.Series_STEPS, observe.Key{Name: s.Command, Part: task.Step}, err)
 			return err
 		}
 		d.from = sg.origin(s, parent, s.Earliest) // the step may have ended a sleep
 		if len(d.emitted)+len(d.timers) > 0 {
-			d.from.cause = cause.Of(s.Cause, 0, "step", task.Step, strconv.Itoa(occurrence))
+			d.from.cause = record.Cause(s.Cause, 0, "step", task.Step, strconv.Itoa(occurrence))
 		}
 	}
 	if d.from.cause == nil {

@@ -11,9 +11,9 @@ import (
 
 	"writ/actors/apps/saga"
 	"writ/actors/entity"
-	"writ/base/appmetrics"
-	"writ/base/cause"
 	"writ/base/entityext"
+	"writ/base/observe"
+	"writ/base/record"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -39,7 +39,7 @@ func parentMark(event *recordv1.Row, call uint32) string {
 	if parent == "" {
 		return ""
 	}
-	return hex.EncodeToString(cause.Of(nil, uint64(call), event.GetSource().GetKind(), event.GetSource().GetId(), parent)[:3])
+	return hex.EncodeToString(record.Cause(nil, uint64(call), event.GetSource().GetKind(), event.GetSource().GetId(), parent)[:3])
 }
 
 // mayBeSaga reports whether a call to an entity begins a saga, or whether this node cannot tell.
@@ -110,7 +110,7 @@ func (sg *sagas) answerRequester(d *decision, s *openSaga, why *recordv1.Refusal
 	case !s.Finished && saga.HasFinished(s.Saga): // it was answered then
 		return nil
 	}
-	sg.a.measureOutcome(d, appmetrics.Command, s.Command, why.GetReason(), s.Steps[0].GetAt())
+	sg.a.measureOutcome(d, observe.Command, s.Command, why.GetReason(), s.Steps[0].GetAt())
 	request := s.RequestedBy
 	if s.Earliest != 0 || s.Irreversible {
 		request = withReport(request, s)

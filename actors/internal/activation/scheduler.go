@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"writ/actors/internal/admission"
-	"writ/base/delay"
+	"writ/base/fair"
 )
 
 const (
@@ -180,11 +180,11 @@ func (s *scheduler) Deadline() time.Time {
 }
 
 // Seniority implements entityext.Urgency.
-func (s *scheduler) Seniority() delay.Seniority {
+func (s *scheduler) Seniority() fair.Seniority {
 	if s.running == nil {
 		return 0
 	}
-	return min(s.running.Seniority, delay.Seniority(delay.MaxWait)) // a command whose handler runs has not begun
+	return min(s.running.Seniority, fair.Seniority(fair.MaxWait)) // a command whose handler runs has not begun
 }
 
 // Background implements entityext.Urgency.

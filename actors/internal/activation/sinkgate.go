@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"writ/actors/sink"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/connectors"
 )
 
@@ -122,7 +122,7 @@ func (s *Shard) AwaitSinkDecisions(ctx context.Context) {
 	for _, call := range slices.Collect(maps.Keys(g.open)) {
 		for ctx.Err() == nil && call.attempt.Load() == nil && g.open[call] {
 			g.mu.Unlock()
-			pause.For(ctx, sinkGatePoll)
+			syncutil.Sleep(ctx, sinkGatePoll)
 			g.mu.Lock()
 		}
 	}
@@ -149,7 +149,7 @@ func (s *Shard) HoldSinkCalls(ctx context.Context) (open int, release func()) {
 		if _, bound := s.sinkCalls.calls(); len(bound) == 0 || ctx.Err() != nil {
 			return len(bound), release
 		}
-		pause.For(ctx, sinkGatePoll)
+		syncutil.Sleep(ctx, sinkGatePoll)
 	}
 }
 
@@ -169,9 +169,9 @@ func (s *Shard) QuiesceSinkCalls(ctx context.Context) (open int, release func())
 		g.mu.Unlock()
 		allHeld = next.all
 		if allHeld {
-			pause.For(ctx, sinkGatePoll)
+			syncutil.Sleep(ctx, sinkGatePoll)
 		} else {
-			pause.For(ctx, longCallPoll)
+			syncutil.Sleep(ctx, longCallPoll)
 		}
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 )
 
 func TestHandoverHoldsOnlyTheSinksWithLongCalls(t *testing.T) {
@@ -18,7 +18,7 @@ func TestHandoverHoldsOnlyTheSinksWithLongCalls(t *testing.T) {
 			result := make(chan int, 1)
 			go func() {
 				refused := 0
-				for n := 0; pause.For(ctx, time.Second); n++ {
+				for n := 0; syncutil.Sleep(ctx, time.Second); n++ {
 					if call, held := s.sinkCalls.enter(sink); held {
 						refused++
 						s.sinkCalls.leave(call)

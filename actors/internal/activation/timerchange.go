@@ -9,7 +9,7 @@ import (
 	"writ/actors/internal/admission"
 	"writ/actors/internal/nanos"
 	"writ/actors/internal/timerqueue"
-	"writ/base/timerrole"
+	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -26,7 +26,7 @@ func (t *timers) change(c *admission.Call, req *nodev1.ChangeTimerRequest) {
 		return
 	}
 	cancels := req.GetAction() == nodev1.ChangeTimerRequest_CANCEL
-	if cancels && timerrole.Of(req.GetName(), timer) != timerrole.PostponedRequest {
+	if cancels && record.RoleOf(req.GetName(), timer) != record.PostponedRequest {
 		t.replace(c, req.GetName(), nil, nil)
 		return
 	}
@@ -73,9 +73,9 @@ func (t *timers) reset(c *admission.Call, name string, timer *recordv1.Timer) {
 func (t *timers) checkChange(req *nodev1.ChangeTimerRequest, timer *recordv1.Timer) error {
 	a := t.a
 	name, action := req.GetName(), req.GetAction()
-	role := timerrole.Of(name, timer)
+	role := record.RoleOf(name, timer)
 	rules := role.Rules()
-	undeclared := role == timerrole.Schedule && (a.def == nil || a.def.Schedule(a.ref, name) == nil)
+	undeclared := role == record.Schedule && (a.def == nil || a.def.Schedule(a.ref, name) == nil)
 	switch {
 	case action < nodev1.ChangeTimerRequest_RETRY || action > nodev1.ChangeTimerRequest_RESET:
 		return entity.Errorf(entity.Invalid, "the action must be RETRY, FIRE, CANCEL or RESET")

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"writ/base/truncate"
+	"writ/base/textutil"
 )
 
 type runFunc func()
@@ -65,11 +65,11 @@ func TestCut(t *testing.T) {
 		{"üü", 1, ""},
 		{"a\xffb", 9, "a?b"},
 	} {
-		if got := truncate.UTF8(tt.text, tt.n); got != tt.want {
+		if got := textutil.Truncate(tt.text, tt.n); got != tt.want {
 			t.Errorf("truncate.UTF8(%q, %d) = %q, want %q", tt.text, tt.n, got, tt.want)
 		}
 	}
-	if s := truncate.UTF8(strings.Repeat("\xf0", 100), 10); !utf8.ValidString(s) || len(s) > 10 {
+	if s := textutil.Truncate(strings.Repeat("\xf0", 100), 10); !utf8.ValidString(s) || len(s) > 10 {
 		t.Errorf("%q", s)
 	}
 }

@@ -7,8 +7,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/config"
-	"writ/actors/internal/ports"
-	"writ/base/delay"
+	"writ/base/fair"
 	"writ/base/task"
 )
 
@@ -27,9 +26,9 @@ type Call struct {
 	// waiting. Work that has begun is completed even if the caller has left.
 	Caller    context.Context //nolint:containedctx // a call is one request
 	Deadline  time.Time
-	Seniority delay.Seniority
-	Size      int64         // in bytes, as counted by the gauges
-	Metrics   ports.Metrics // counts the refusal, if there is one
+	Seniority fair.Seniority
+	Size      int64          // in bytes, as counted by the gauges
+	Metrics   config.Metrics // counts the refusal, if there is one
 	// If Done is set, it is called with the answer. Otherwise the answer is sent on Reply, which must be a
 	// buffered channel.
 	Reply chan Answer
@@ -67,10 +66,10 @@ func (c *Call) Answer(value any, err error) {
 		c.shard.leave(c)
 	}
 	if err != nil {
-		c.Metrics.Add(ports.Refused, string(entity.ReasonOf(err)), 1)
+		c.Metrics.Add(config.Refused, string(entity.ReasonOf(err)), 1)
 	}
 	if err != nil && c.Retried {
-		c.Metrics.Add(ports.ClientRefused, string(entity.ReasonOf(err)), 1)
+		c.Metrics.Add(config.ClientRefused, string(entity.ReasonOf(err)), 1)
 	}
 	if c.Done != nil {
 		c.Done(Answer{value, err})
@@ -97,8 +96,8 @@ func (c *Call) leaveEntity() {
 // already, and its senders limit it.
 func (c *Call) sheddable() bool { return c.Retried && c.Class == Client }
 
-func (c *Call) work() delay.Work {
-	return delay.Work{Owner: kindOf(c.Ref), Deadline: c.Deadline, Seniority: c.Seniority}
+func (c *Call) work() fair.Work {
+	return fair.Work{Owner: kindOf(c.Ref), Deadline: c.Deadline, Seniority: c.Seniority}
 }
 
 // Waited returns how long ago the call has joined its entity's queue.
@@ -190,5 +189,5 @@ func ErrCrowded(full Bound) *entity.Error {
 // because gRPC transmits the remaining time, which does not depend on the two clocks agreeing.
 func NewCall(ctx context.Context) *Call {
 	deadline, _ := ctx.Deadline()
-	return &Call{Caller: ctx, Deadline: deadline, Seniority: delay.SeniorityOf(ctx)}
+	return &Call{Caller: ctx, Deadline: deadline, Seniority: fair.SeniorityOf(ctx)}
 }

@@ -6,12 +6,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/base/delay"
+	"writ/base/fair"
 )
 
 const (
 	// commitTarget is the time within which the window tries to keep a third of the commits.
-	commitTarget = delay.Target * 3 / 5
+	commitTarget = fair.TargetDelay * 3 / 5
 	// minWindow is the smallest window, in bytes of reserved memory. It has room for hundreds of small commands.
 	minWindow = 1 << 20
 	// open is the size of a window that limits nothing.
@@ -53,7 +53,7 @@ func (m *Memory) Committed(now time.Time, took time.Duration) {
 	for i := range m.pools {
 		inFlight = max(inFlight, m.pools[i].used.Load()-m.pools[i].lent.Load())
 	}
-	grown := w.endPeriod(now, now.UnixNano()-ends >= int64(delay.Calm), inFlight, m.limit()/poolCount)
+	grown := w.endPeriod(now, now.UnixNano()-ends >= int64(fair.Calm), inFlight, m.limit()/poolCount)
 	w.mu.Unlock()
 	for i := 0; grown && i < poolCount; i++ {
 		m.pools[i].grant()
@@ -66,7 +66,7 @@ func (w *commitWindow) endPeriod(now time.Time, quiet bool, inFlight, limit int6
 	commits, slow := max(1, w.commits.Swap(0)), w.slow.Swap(0)
 	before, latency := w.size.Load(), time.Duration(w.took.Swap(0)/commits)
 	if int64(latency) < w.base.Load() || before == minWindow {
-		w.base.Store(int64(min(latency, delay.Target)))
+		w.base.Store(int64(min(latency, fair.TargetDelay)))
 	}
 	size, target := before, w.target()
 	switch {
@@ -81,7 +81,7 @@ func (w *commitWindow) endPeriod(now time.Time, quiet bool, inFlight, limit int6
 	}
 	w.size.Store(min(size, open))
 	w.latency.Store(int64(latency))
-	w.ends.Store(now.Add(min(max(commitTarget, latency), delay.Calm)).UnixNano())
+	w.ends.Store(now.Add(min(max(commitTarget, latency), fair.Calm)).UnixNano())
 	return size > before
 }
 

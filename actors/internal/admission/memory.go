@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/base/delay"
 	"writ/base/fair"
 	"writ/base/problem"
 	writv1 "writ/proto/writ/v1"
@@ -155,7 +154,7 @@ type Pool struct {
 	mu      sync.Mutex
 	queue   fair.Queue[*Loan]
 	woken   int // the granted loans of RequestWakeup that have not been returned
-	bound   delay.Bound
+	bound   fair.Bound
 	granted time.Time // when a waiting request was last granted
 }
 
@@ -235,7 +234,7 @@ func (p *Pool) measure(l *Loan) {
 }
 
 // refuse counts a refusal, and returns its error. The caller holds mu.
-func (p *Pool) refuse(now time.Time, w delay.Work) error {
+func (p *Pool) refuse(now time.Time, w fair.Work) error {
 	limit, cause := p.memory.bottleneck()
 	return entity.Errorf(entity.Overloaded, "the node is overloaded, because %s: retry later with the same key", cause).
 		With("limit", limit).Retry(p.bound.Refuse(now, w))
@@ -262,7 +261,7 @@ func (m *Memory) Problems(node string) []*writv1.Problem {
 		p.mu.Lock()
 		o, _ := p.bound.Overload(time.Now())
 		p.mu.Unlock()
-		if o.For >= delay.Calm {
+		if o.For >= fair.Calm {
 			limit, cause := m.bottleneck()
 			return []*writv1.Problem{problem.New(problem.NodeOverloaded, &writv1.Subject{Node: node},
 				"the node has refused %d calls in the last %v under the limit %s, because %s. Its commits take %v",
@@ -283,7 +282,7 @@ type Loan struct {
 	lent      bool // made by Lend
 	// call is the client's call for which RequestWakeup has made the request, or nil. work describes it.
 	call *Call
-	work delay.Work
+	work fair.Work
 	// Refusal is set before the request is granted if that call has waited too long, and must be refused with it.
 	Refusal error
 

@@ -7,7 +7,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/small"
-	"writ/base/delay"
+	"writ/base/fair"
 )
 
 // Queue holds the calls that wait for one entity, in one line for each Class. The shard actor adds calls, and the
@@ -23,7 +23,7 @@ type Queue struct {
 	mu    sync.Mutex
 	lines [Classes]small.Queue[*Call]
 	// bound is nil until a call has had to wait, which for most entities is never.
-	bound    *delay.Bound
+	bound    *fair.Bound
 	awaited  chan struct{} // see Awaited
 	notified bool          // set while the activation has an unread notification
 	running  bool
@@ -74,7 +74,7 @@ func refuseAll(list []refusal) {
 
 func (q *Queue) startBound() {
 	if q.bound == nil {
-		q.bound = &delay.Bound{}
+		q.bound = &fair.Bound{}
 	}
 }
 
@@ -125,7 +125,7 @@ func (q *Queue) tooLate(now time.Time, c *Call) error {
 	switch {
 	case c.Abandoned(now):
 		// A caller that cancels early has not left because of the delay.
-		if shed && (now.Sub(c.queued) >= delay.Target || q.bound.Late(now, c.queued, c.Deadline)) {
+		if shed && (now.Sub(c.queued) >= fair.TargetDelay || q.bound.Late(now, c.queued, c.Deadline)) {
 			q.bound.Missed(now, c.work())
 			q.recent.at(now).refused++
 		}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"writ/base/delay"
+	"writ/base/fair"
 )
 
 const (
@@ -33,7 +33,7 @@ const (
 
 // cohort holds the measurements of sagas that are admitted together.
 type cohort struct {
-	bound   delay.Bound
+	bound   fair.Bound
 	working int
 	queues  []*sagaQueue
 	used    time.Time
@@ -92,7 +92,7 @@ func (w *waits) supported(working int) time.Duration {
 	return min(time.Duration(working)*w.perSaga(), maxForecast*w.mean())
 }
 
-func (c *cohort) isActive(now time.Time) bool { return c.working > 0 || now.Sub(c.used) < delay.Calm }
+func (c *cohort) isActive(now time.Time) bool { return c.working > 0 || now.Sub(c.used) < fair.Calm }
 
 // queue returns the queue with a name, or nil if that would exceed a limit.
 func (c *cohort) queue(name queueName) *sagaQueue {
@@ -102,7 +102,7 @@ func (c *cohort) queue(name queueName) *sagaQueue {
 	if len(c.queues) >= maxQueues || name.earlierVisits >= maxVisits {
 		return nil
 	}
-	q := &sagaQueue{queueName: name, share: 1, shortest: delay.Target}
+	q := &sagaQueue{queueName: name, share: 1, shortest: fair.TargetDelay}
 	c.queues = append(c.queues, q)
 	return q
 }
@@ -137,7 +137,7 @@ func (c *cohort) expired(now time.Time, w *workingSaga, q *sagaQueue) {
 		return v.queue.renewed == q.renewed && v.queue.counts(now) && v.queue.recent.mean() >= limit/10 && v.queue.excess(c.working) >= limit/4
 	}
 	if w.limit > 0 && slices.ContainsFunc(w.visits, overloaded) {
-		c.bound.Missed(now, delay.Work{Owner: deadlineClass(w.limit)})
+		c.bound.Missed(now, fair.Work{Owner: deadlineClass(w.limit)})
 	}
 }
 
@@ -181,7 +181,7 @@ func (q *sagaQueue) hasStalled(gap, queued time.Duration) bool {
 	case q.isSink && queued >= gap: // a sink reports only the wait for its limits
 		return false
 	case q.served < paceSagas:
-		return gap >= delay.Calm
+		return gap >= fair.Calm
 	}
 	return gap >= max(paceTime, 4*q.pace())
 }
@@ -192,7 +192,7 @@ func (q *sagaQueue) pace() time.Duration { return time.Duration(float64(q.busy) 
 // counts reports whether a new saga will probably wait in the queue. It will not if few sagas come here. Without recent
 // answers, the destination may be down, which is no overload.
 func (q *sagaQueue) counts(now time.Time) bool {
-	return q.share >= commonShare && q.recent.answers > 0 && now.Sub(q.latest) < delay.Calm+min(q.took, delay.MaxRetry)
+	return q.share >= commonShare && q.recent.answers > 0 && now.Sub(q.latest) < fair.Calm+min(q.took, fair.MaxRetry)
 }
 
 // excess returns how long the queue needs for the sagas by which demand has exceeded its capacity, as far as that is known.

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/base/delay"
 	"writ/base/fair"
 	"writ/base/problem"
 	writv1 "writ/proto/writ/v1"
@@ -242,10 +241,10 @@ func (s *Sagas) Admit(now time.Time, saga NewSaga, call *Call) error {
 		}
 		return errSagas(entity.NotExecuted, e.slowest).Retry(time.Second)
 	}
-	work := delay.Work{
+	work := fair.Work{
 		Owner:     deadlineClass(saga.Limit),
 		Deadline:  call.Deadline,
-		Seniority: min(call.Seniority, delay.Seniority(delay.MaxWait)), // it has not begun
+		Seniority: min(call.Seniority, fair.Seniority(fair.MaxWait)), // it has not begun
 	}
 	predict := provenWait
 	if c.bound.Restricts(now, work) { // the refusals keep demand down, so they are the proof
@@ -297,7 +296,7 @@ func (s *Sagas) Problems(node string) (list []*writv1.Problem) {
 	now := time.Now()
 	for name, f := range s.flows {
 		for _, c := range f.cohorts {
-			if o, _ := c.bound.Overload(now); o.For >= delay.Calm {
+			if o, _ := c.bound.Overload(now); o.For >= fair.Calm {
 				e := c.estimate(now, 0, likelyWait)
 				list = append(list, problem.New(problem.SagasRefused, &writv1.Subject{Node: node, Kind: name.Kind},
 					"the requests of saga %s of kind %q wait for %v in all, longest for %q. In the last %v, %d attempts to begin one were refused, so that the %d in progress can finish",

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/base/delay"
+	"writ/base/fair"
 )
 
 const (
@@ -51,7 +51,7 @@ func (m *sinkModel) begin() {
 	s := &modelSaga{name: SagaName{ID: fmt.Sprint(m.random.Uint64())}, home: m.anyLeader(), ledger: m.anyLeader(), began: m.now}
 	call := &Call{Retried: !m.stored}
 	if m.random.IntN(4) == 0 { // a retry
-		call.Seniority = delay.Seniority(m.random.Int64N(int64(delay.MaxWait)))
+		call.Seniority = fair.Seniority(m.random.Int64N(int64(fair.MaxWait)))
 	}
 	if s.home.sagas.Admit(m.now, NewSaga{Limit: modelLimit, First: []Destination{{Kind: "sink"}}}, call) != nil {
 		m.refused++

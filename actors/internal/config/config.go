@@ -11,14 +11,11 @@ import (
 
 	"writ/actors/apps/journal"
 	"writ/actors/entity"
-	"writ/actors/internal/ports"
 	"writ/actors/sink"
-	"writ/base/appmetrics"
-	"writ/base/codefailure"
 	"writ/base/format"
-	"writ/base/lineage"
+	"writ/base/metastate"
+	"writ/base/observe"
 	"writ/base/task"
-	"writ/base/trace"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
 	"writ/sharding/shardmap"
@@ -60,7 +57,7 @@ type Config struct {
 	// ClockLag returns how far Clock has jumped forward since it gave a reading. It may be nil.
 	ClockLag func(reading time.Time) time.Duration
 	// Transport carries events to other shards.
-	Transport ports.Transport
+	Transport Transport
 	// HoldBack is called on the destination's node before a lane's events are accepted. If it returns an
 	// error, the delivery fails transiently and the emitter retries it. HoldBack may be nil.
 	HoldBack func(lane *nodev1.DeliverRequest) error
@@ -123,18 +120,18 @@ type Config struct {
 	DiskCapped func() error
 	// Freshness returns the log index that a shard's local store has applied, and how long ago the store was
 	// known to be up to date. Reads with STALE consistency report both values, or zero if Freshness is nil.
-	Freshness ports.Freshness
+	Freshness Freshness
 	// InFlight records which messages are being handled, so that a crash can be attributed to one of them after
 	// a restart. If it is nil, nothing is recorded.
-	InFlight ports.InFlightJournal
+	InFlight InFlightJournal
 	// Metrics receives the runtime's counters. If it is nil, they are discarded.
-	Metrics ports.Metrics
+	Metrics Metrics
 	// AppMetrics measures the application's messages, sagas and commits. If it is nil, they are not measured.
-	AppMetrics *appmetrics.Table
+	AppMetrics *observe.MetricTable
 	// Failures gets the failures of handlers. It may be nil.
-	Failures *codefailure.Log
+	Failures *observe.FailureLog
 	// Tracer records spans. If it is nil, nothing is traced.
-	Tracer trace.Tracer
+	Tracer observe.Tracer
 	// Logger receives the runtime's log. If it is nil, nothing is logged.
 	Logger *slog.Logger
 }
@@ -188,10 +185,10 @@ func (c Config) WithDefaults() Config {
 	set(&c.Patience, 10*time.Second)
 	set(&c.Passivation, 5*time.Minute)
 	if c.InFlight == nil {
-		c.InFlight = ports.NoJournal{}
+		c.InFlight = NoJournal{}
 	}
 	if c.Metrics == nil {
-		c.Metrics = ports.NoMetrics{}
+		c.Metrics = NoMetrics{}
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -252,13 +249,13 @@ func (c *Config) WindowOf(def *entity.Definition) time.Duration {
 // For example, a client cancels a key, the cancellation expires, and then the delayed command arrives. The
 // command is still refused.
 func (c *Config) Allowance(def *entity.Definition) time.Duration {
-	return lineage.Allowance(c.WindowOf(def))
+	return metastate.Allowance(c.WindowOf(def))
 }
 
 // SharedAllowance returns the smallest [Config.Allowance] (the tolerance for fast client clocks) of any kind.
 // It applies to idempotency keys that were stored before format 5, because their kinds are not known.
 func (c *Config) SharedAllowance() time.Duration {
-	allowance := lineage.MaxAllowance
+	allowance := metastate.MaxAllowance
 	for def := range c.Registry.All() {
 		allowance = min(allowance, c.Allowance(def))
 	}
@@ -294,7 +291,7 @@ func (c *Config) TimersHeld() string {
 	switch {
 	case c.ClockIsSuspect():
 		return "node " + c.Node + ` does not trust its clock: see "writ cluster status"`
-	case lineage.TimersHeld(c.Restore()):
+	case metastate.TimersHeld(c.Restore()):
 		// Hold timers after a restore, so that a timeout cannot fire before the event that would cancel it
 		// has been delivered.
 		return `timers are held after a restore: see "writ cluster status"`

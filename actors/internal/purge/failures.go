@@ -8,7 +8,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/relay"
-	"writ/base/truncate"
+	"writ/base/textutil"
 )
 
 // maxFailures limits, per shard, the number of lanes for which a failed removal is remembered.
@@ -52,7 +52,7 @@ func (f *Failures) note(name laneName, err error, maxText int) {
 	if f.byLane == nil {
 		f.byLane = map[laneName]string{}
 	}
-	f.byLane[name] = truncate.UTF8("the lane is closed, but cannot be purged at its destination: "+err.Error(), maxText)
+	f.byLane[name] = textutil.Truncate("the lane is closed, but cannot be purged at its destination: "+err.Error(), maxText)
 }
 
 func (f *Failures) clear() {

@@ -10,8 +10,8 @@ import (
 	"writ/actors/internal/admission"
 	"writ/actors/internal/nanos"
 	"writ/actors/internal/timerqueue"
+	"writ/base/record"
 	"writ/base/task"
-	"writ/base/timerrole"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -27,7 +27,7 @@ const (
 
 // removal is the position of the removal of timelines and claims.
 type removal struct {
-	after   timerrole.Position
+	after   record.Position
 	rewound time.Time
 }
 
@@ -72,7 +72,7 @@ func (t *term) removeFinished(ctx context.Context, at removal) (removal, task.Re
 
 // planFinished returns the records that remove due timelines and claims. It sets aside those that only seem due,
 // because the clock has jumped forward since they were stored.
-func (t *term) planFinished(due []timerrole.Due, now int64) (steps []*recordv1.Purge, postponed []timerrole.Due) {
+func (t *term) planFinished(due []record.DueTimer, now int64) (steps []*recordv1.Purge, postponed []record.DueTimer) {
 	var list []*recordv1.FinishedTimer
 	for _, d := range due {
 		if t.cfg.ClockLag != nil && d.SetAt != 0 && nanos.Add(d.At, t.cfg.ClockLag(time.Unix(0, d.SetAt))) > now {
@@ -89,7 +89,7 @@ func (t *term) planFinished(due []timerrole.Due, now int64) (steps []*recordv1.P
 }
 
 // postpone has entities store the real due times of timelines and claims, as they do for any timer after such a jump.
-func (t *term) postpone(ctx context.Context, list []timerrole.Due) error {
+func (t *term) postpone(ctx context.Context, list []record.DueTimer) error {
 	var calls []*admission.Call
 	for _, d := range list {
 		timer, err := t.Store.Timer(d.Entity, d.Name)

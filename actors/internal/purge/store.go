@@ -2,7 +2,7 @@ package purge
 
 import (
 	"writ/actors/entity"
-	"writ/base/timerrole"
+	"writ/base/record"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
@@ -45,7 +45,7 @@ type Store interface {
 
 	// HasFinished reports whether any timeline or claim is stored apart, and DueFinished lists those that are due.
 	HasFinished() bool
-	DueFinished(after timerrole.Position, until int64, limit int) (due []timerrole.Due, next int64, err error)
+	DueFinished(after record.Position, until int64, limit int) (due []record.DueTimer, next int64, err error)
 	// Timelines returns when one such timeline of an entity is due, or 0, and a log time after which none was removed.
 	Timelines(ref entity.Ref) (due, removedAt int64, err error)
 	Timer(ref entity.Ref, name string) (*recordv1.Timer, error)

@@ -11,7 +11,6 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/actorsystem"
 	"writ/actors/internal/config"
-	"writ/actors/internal/ports"
 	"writ/base/fair"
 )
 
@@ -69,7 +68,7 @@ type Backlog struct {
 // Outbox describes the shard whose lanes a Backlog manages.
 type Outbox struct {
 	Shard uint32
-	Store ports.Store
+	Store config.Store
 	// Limit returns the memory that the shard's lanes may use. If it is nil, no lane is set aside.
 	Limit func() int64
 	// Resume passes lanes to the relays of their emitters. It must not block.
@@ -101,7 +100,7 @@ type destination struct {
 
 // StartBacklog returns the Backlog of a new term, and starts to look for the events that earlier leaders
 // have not delivered. Stop it with Stop.
-func StartBacklog(cfg *config.Config, system *actorsystem.System, leadership ports.Leadership, outbox Outbox) *Backlog {
+func StartBacklog(cfg *config.Config, system *actorsystem.System, leadership config.Leadership, outbox Outbox) *Backlog {
 	b := &Backlog{Outbox: outbox, cfg: cfg, system: system, destinations: map[string]*destination{}}
 	b.ctx, b.cancel = context.WithCancel(leadership.Context())
 	system.Go(b.takeOver)

@@ -5,9 +5,9 @@ import (
 	"context"
 
 	"writ/actors/entity"
-	"writ/actors/internal/ports"
+	"writ/actors/internal/config"
 	"writ/actors/internal/small"
-	"writ/base/timerrole"
+	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -28,7 +28,7 @@ type Change struct {
 // the lane. The caller may still propose the skip at the emitter, whose state machine then either refuses it
 // or finds that it is already done.
 func (s *Sender) SkipAtDestination(
-	ctx context.Context, leadership ports.Leadership, store ports.Store, source, destination entity.Ref, sequence uint64,
+	ctx context.Context, leadership config.Leadership, store config.Store, source, destination entity.Ref, sequence uint64,
 ) (taken bool, err error) {
 	// Take the delivery's stamp before reading the lane. Otherwise the stamp could be newer than a purge of
 	// the destination's applied mark, and a duplicate would go unrecognized; see job.read.
@@ -69,7 +69,7 @@ func (s *Sender) SkipAtDestination(
 // DeliverInstead delivers another payload as a lane's first unacknowledged event, which has the given sequence number.
 // The destination applies each number once, so the stored event then counts as a duplicate.
 func (s *Sender) DeliverInstead(
-	ctx context.Context, leadership ports.Leadership, store ports.Store, source, destination entity.Ref, sequence uint64, event *recordv1.Payload,
+	ctx context.Context, leadership config.Leadership, store config.Store, source, destination entity.Ref, sequence uint64, event *recordv1.Payload,
 ) error {
 	stamp := stampOf(leadership, s.ticks.Load()) // before the lane is read, as in SkipAtDestination
 	lane, err := store.Lane(source, destination)
@@ -96,7 +96,7 @@ func (s *Sender) DeliverInstead(
 }
 
 // checkSkip refuses a skip that would leave a saga without its answer. An entity answers a skipped request itself.
-func checkSkip(store ports.Store, source entity.Ref, event *recordv1.Row) error {
+func checkSkip(store config.Store, source entity.Ref, event *recordv1.Row) error {
 	if id := event.GetAnswers().GetSaga(); id != "" {
 		return entity.Errorf(entity.Invalid,
 			`the event is an answer that saga %s needs: fix the cause, or end the saga with "writ sagas abandon", and then replay the lane`, id)
@@ -105,7 +105,7 @@ func checkSkip(store ports.Store, source entity.Ref, event *recordv1.Row) error 
 		return entity.Errorf(entity.Invalid, "the call has ended: replay or resume the lane, and it will be acknowledged")
 	}
 	if r := event.GetRequest(); r.GetSaga() != "" && !r.GetCommand() {
-		if open, err := store.Timer(source, timerrole.OpenSagaPrefix+r.GetSaga()); open == nil { // it is abandoned
+		if open, err := store.Timer(source, record.OpenSagaPrefix+r.GetSaga()); open == nil { // it is abandoned
 			return err
 		}
 		return entity.Errorf(entity.Invalid,
@@ -116,7 +116,7 @@ func checkSkip(store ports.Store, source entity.Ref, event *recordv1.Row) error 
 
 // DeliverOne sends the delivery of a single lane as a batch of its own, and returns the destination's answer.
 func DeliverOne(
-	ctx context.Context, by ports.Transport, lane *nodev1.DeliverRequest,
+	ctx context.Context, by config.Transport, lane *nodev1.DeliverRequest,
 ) (answer *nodev1.DeliverResponse, transient error) {
 	req := &nodev1.DeliverBatchRequest{Shard: lane.GetShard(), Lanes: []*nodev1.DeliverRequest{lane}}
 	err := by.DeliverBatch(ctx, req, func(_ int, a *nodev1.DeliverResponse, err error) { answer, transient = a, err })

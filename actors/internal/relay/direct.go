@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"context"
 
-	"writ/actors/internal/ports"
+	"writ/actors/internal/config"
 	"writ/actors/sink"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -13,13 +13,13 @@ import (
 // because this one still commits the attempt's result. That leadership can have the same term, if the replica was suspended.
 
 // Lead notes the beginning of a leadership. Call it before the leadership has any activation.
-func (s *Sender) Lead(leadership ports.Leadership) {
+func (s *Sender) Lead(leadership config.Leadership) {
 	s.began.Store(leadership, s.NewFence(leadership))
 	context.AfterFunc(leadership.Context(), func() { s.began.Delete(leadership) })
 }
 
 // checkDirect returns a transient error if a leadership must not deliver an event, because of its direct attempt.
-func (s *Sender) checkDirect(leadership ports.Leadership, event *recordv1.Row) error {
+func (s *Sender) checkDirect(leadership config.Leadership, event *recordv1.Row) error {
 	started := event.GetDirect().GetStarted()
 	if started == nil {
 		return nil

@@ -11,7 +11,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/config"
-	"writ/actors/internal/ports"
 	"writ/actors/internal/small"
 	"writ/base/protoref"
 	recordv1 "writ/proto/writ/record/v1"
@@ -24,8 +23,8 @@ type Source struct {
 	Name *recordv1.Ref
 	// Owner is the entity's activation.
 	Owner      *actor.PID
-	Leadership ports.Leadership
-	Store      ports.Store
+	Leadership config.Leadership
+	Store      config.Store
 	Counts     *Counts
 	// Errors receives the transient errors of the entity's lanes.
 	Errors *TransientErrors

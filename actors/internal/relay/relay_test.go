@@ -6,15 +6,15 @@ import (
 	"testing"
 
 	"writ/actors/entity"
-	"writ/actors/internal/ports"
+	"writ/actors/internal/config"
 	"writ/base/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
 // pausedLanes is a store whose lanes are all paused, and endless is a leadership that never ends.
 type (
-	pausedLanes struct{ ports.Store }
-	endless     struct{ ports.Leadership }
+	pausedLanes struct{ config.Store }
+	endless     struct{ config.Leadership }
 )
 
 func (pausedLanes) Lane(_, _ entity.Ref) (*recordv1.Lane, error) {

@@ -15,13 +15,12 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/actorsystem"
 	"writ/actors/internal/config"
-	"writ/actors/internal/ports"
 	"writ/actors/internal/small"
 	"writ/actors/sink"
 	"writ/base/fair"
 	"writ/base/fault"
 	"writ/base/fault/boundary"
-	"writ/base/trace"
+	"writ/base/observe"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -70,7 +69,7 @@ type job struct {
 	packed    time.Time
 	inShares  bool // set if the shares of its route count the job
 	bytes     int64
-	spans     []trace.Span
+	spans     []observe.Span
 
 	last   uint64 // the sequence of the last event that was sent, or 0
 	answer *nodev1.DeliverResponse
@@ -84,7 +83,7 @@ type Sender struct {
 	cfg     *config.Config
 	system  *actorsystem.System
 	ticks   atomic.Uint64   // the counter in the stamps that order deliveries; see stamp.go
-	bundler ports.Bundler   // nil if the transport is not a Bundler
+	bundler config.Bundler  // nil if the transport is not a Bundler
 	life    context.Context //nolint:containedctx // ends the batches in flight at close
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
@@ -149,7 +148,7 @@ type recipient struct {
 // NewSender returns the sender of a runtime. Stop it with Close.
 func NewSender(cfg *config.Config, system *actorsystem.System) *Sender {
 	life, cancel := context.WithCancel(context.Background())
-	bundler, _ := cfg.Transport.(ports.Bundler)
+	bundler, _ := cfg.Transport.(config.Bundler)
 	return &Sender{
 		cfg: cfg, system: system, bundler: bundler, life: life, cancel: cancel,
 		routes: map[routeKey]*route{}, shared: map[slotKey]*sendSlot{},
@@ -407,7 +406,7 @@ func (s *Sender) request(p *batch) *nodev1.DeliverBatchRequest {
 		req.Lanes[i], j.spans = &lanes[i], s.sendSpans(j, j.events)
 		events += len(j.events)
 	}
-	s.cfg.Metrics.Add(ports.RowsSent, "", events)
+	s.cfg.Metrics.Add(config.RowsSent, "", events)
 	boundary.Count(boundary.Sent, events)
 	return req
 }

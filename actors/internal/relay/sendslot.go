@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"writ/base/stack"
+	"writ/base/syncutil"
 )
 
 // A batch is open until its slowest lane is answered. For each open batch beyond maxOpenBatches, a route (the queue
@@ -93,7 +93,7 @@ func (s *Sender) schedule(d *sendSlot, slowdown time.Duration) {
 	d.pausing = pause > slowdown
 	d.timer = time.AfterFunc(max(pause, slowdown, s.shortestWait()), func() {
 		defer s.wg.Done()
-		stack.Grow()
+		syncutil.GrowStack()
 		runtime.Gosched()
 		s.dispatch(d.node, s.fill(d))
 	})

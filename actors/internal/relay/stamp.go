@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"math/bits"
 
-	"writ/actors/internal/ports"
+	"writ/actors/internal/config"
 )
 
 // This file defines stamps and fences, which stop late copies of events from being applied again after their
@@ -27,7 +27,7 @@ import (
 
 // stampOf returns a stamp, the logical timestamp by which deliveries are ordered. It consists of the
 // leadership's epoch and term and the given counter value, encoded so that bytes.Compare orders stamps.
-func stampOf(leadership ports.Leadership, tick uint64) []byte {
+func stampOf(leadership config.Leadership, tick uint64) []byte {
 	stamp := make([]byte, 0, 16)
 	for _, n := range [...]uint64{leadership.Epoch(), leadership.Term(), tick} {
 		var b [8]byte
@@ -41,6 +41,6 @@ func stampOf(leadership ports.Leadership, tick uint64) []byte {
 // NewFence returns a stamp that is higher than the stamps of all deliveries sent so far under the given
 // leadership. A destination stores it as a fence, so that a late copy of one of those deliveries cannot start
 // a purged lane again. No two calls return the same stamp.
-func (s *Sender) NewFence(leadership ports.Leadership) []byte {
+func (s *Sender) NewFence(leadership config.Leadership) []byte {
 	return stampOf(leadership, s.ticks.Add(1))
 }

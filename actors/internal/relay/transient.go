@@ -7,7 +7,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/base/truncate"
+	"writ/base/textutil"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -56,7 +56,7 @@ func (t *TransientErrors) note(r *relay, l *Lane, err error) {
 	}
 	at, reason, due := laneKey{r.Ref, l.to}, entity.ReasonOf(err), sink.DueOf(err)
 	inProgress := due.In == 0 && (reason == "" || reason == entity.OutcomeUnknown) // the next attempt outlasts its delivery
-	latest := transientError{relay: r, text: truncate.UTF8(err.Error(), r.cfg.Limits.Text), reason: reason}
+	latest := transientError{relay: r, text: textutil.Truncate(err.Error(), r.cfg.Limits.Text), reason: reason}
 	switch progress := sink.ProgressOf(err); {
 	case progress.Phase == "" || sink.LacksWorker(err):
 		latest.postponed = due.Postponed || (inProgress && t.by[at].postponed)

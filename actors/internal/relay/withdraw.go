@@ -5,8 +5,8 @@ import (
 
 	"writ/actors/apps/saga"
 	"writ/actors/entity"
-	"writ/actors/internal/ports"
-	"writ/base/timerrole"
+	"writ/actors/internal/config"
+	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -18,7 +18,7 @@ import (
 type Withdrawn struct{ To entity.Ref }
 
 // markWithdrawn sets Request.Withdrawal in events that were read from the store.
-func markWithdrawn(store ports.Store, source entity.Ref, events []*recordv1.Row) error {
+func markWithdrawn(store config.Store, source entity.Ref, events []*recordv1.Row) error {
 	var id string
 	var timer *recordv1.Timer
 	for _, event := range events {
@@ -29,7 +29,7 @@ func markWithdrawn(store ports.Store, source entity.Ref, events []*recordv1.Row)
 		if request.GetSaga() != id {
 			var err error
 			id = request.GetSaga()
-			if timer, err = store.Timer(source, timerrole.OpenSagaPrefix+id); err != nil {
+			if timer, err = store.Timer(source, record.OpenSagaPrefix+id); err != nil {
 				return err
 			}
 		}

@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"writ/base/record"
 	"writ/base/task"
-	"writ/base/timerrole"
 )
 
 const (
@@ -43,7 +43,7 @@ type backlog struct {
 	stateBytes atomic.Int64
 }
 
-func newBacklog(now int64, at timerrole.Position) *backlog {
+func newBacklog(now int64, at record.Position) *backlog {
 	return &backlog{firstLag: now - at.At, since: now, counted: now}
 }
 
@@ -51,7 +51,7 @@ func newBacklog(now int64, at timerrole.Position) *backlog {
 // due. If the pass falls behind even so, they may be a wave, and count only as far as new ones are set in their place.
 // The lag alone cannot show that, because it also grows while the pass works through timers that were due at one time.
 func (b *backlog) created(s *search, now int64) int {
-	created := s.count(timerrole.Position{At: b.counted + 1}, now)
+	created := s.count(record.Position{At: b.counted + 1}, now)
 	b.counted = now
 	grown := b.hasGrown()
 	b.growth += created
@@ -71,7 +71,7 @@ func (b *backlog) created(s *search, now int64) int {
 func (b *backlog) hasGrown() bool { return b.growth > waveSize }
 
 // count returns the number of wanted timers after a position that are due, up to waveSize.
-func (s *search) count(after timerrole.Position, until int64) int {
+func (s *search) count(after record.Position, until int64) int {
 	ahead := search{store: s.store, tasks: s.tasks, wants: s.wants, position: after, gaps: slices.Clone(s.gaps)}
 	found, _ := ahead.find(until, waveSize) // the pass reports an error when it comes there
 	return len(found)

@@ -4,7 +4,7 @@ import (
 	"hash/maphash"
 
 	"writ/actors/entity"
-	"writ/base/timerrole"
+	"writ/base/record"
 )
 
 // An entity's timers keep their order by one rule: once a pass has left one of them behind, it holds the entity, and
@@ -50,7 +50,7 @@ func (h *held) locate(ref entity.Ref) (word uint16, bits uint64) {
 
 // waitsInLine reports whether a timer waits for earlier ones that were left behind. A deadline must not.
 func (id timerID) waitsInLine() bool {
-	role := timerrole.Of(id.name, nil)
+	role := record.RoleOf(id.name, nil)
 	return role.HoldsWork() && !role.Urgent()
 }
 

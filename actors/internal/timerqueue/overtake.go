@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/base/timerrole"
+	"writ/base/record"
 )
 
 // Two passes overtake a long main pass, so that a backlog of timers delays only its owner. One fires the timers of sagas,
@@ -82,7 +82,7 @@ func (t *Queue) overtake() {
 		return
 	}
 	if t.urgent == nil {
-		t.urgent = &pass{wants: byRole(timerrole.Role.Urgent)}
+		t.urgent = &pass{wants: byRole(record.TimerRole.Urgent)}
 	}
 	if !t.urgent.running {
 		t.begin(t.urgent)
@@ -100,7 +100,7 @@ func (t *Queue) overtake() {
 
 func (t *Queue) overtakeCrowd() {
 	if crowd := t.crowd; t.others == nil || t.crowdChanged {
-		wants := func(ref entity.Ref, role timerrole.Role) bool { return role.HoldsWork() && !crowd.has(ref) }
+		wants := func(ref entity.Ref, role record.TimerRole) bool { return role.HoldsWork() && !crowd.has(ref) }
 		t.others = &pass{task: timersTask, wants: wants}
 		t.crowdChanged = false
 	}

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/base/timerrole"
+	"writ/base/record"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -73,7 +73,7 @@ func (t *Queue) read(p *page) error {
 }
 
 // load adds a timer to the page, unless it has changed since the index was read. Its commit then announces it.
-func (p *page) load(due timerrole.Due) error {
+func (p *page) load(due record.DueTimer) error {
 	timer, err := p.store.Timer(due.Entity, due.Name)
 	if err != nil || timer.GetNext() != due.At {
 		return err
@@ -86,12 +86,12 @@ func (p *page) load(due timerrole.Due) error {
 }
 
 // loadEarlier adds the timers of the same entity that precede an urgent one, so that they keep their order.
-func (p *page) loadEarlier(urgent timerrole.Due) error {
+func (p *page) loadEarlier(urgent record.DueTimer) error {
 	var earlier []dueTimer
 	firstLater := int64(math.MaxInt64)
-	skipped := func(role timerrole.Role) bool { return role.HoldsWork() && !role.Urgent() }
+	skipped := func(role record.TimerRole) bool { return role.HoldsWork() && !role.Urgent() }
 	next, err := p.store.TimersWhere(urgent.Entity, "", maxTakenAlong+1, skipped, func(key string, ref entity.Ref, name string, t *recordv1.Timer) {
-		switch at := (timerrole.Position{At: t.GetNext(), Key: key}); {
+		switch at := (record.Position{At: t.GetNext(), Key: key}); {
 		case at.At == 0:
 		case at.Before(urgent.Position):
 			earlier = append(earlier, newDueTimer(ref, name, t))

@@ -7,7 +7,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
-	"writ/base/timerrole"
+	"writ/base/record"
 )
 
 // pass fires some of the due timers, earliest first, one page at a time. It can run again once it has ended.
@@ -18,9 +18,9 @@ type pass struct {
 
 	running  bool
 	began    time.Time
-	position timerrole.Position
+	position record.Position
 	// through is the position at which the pass ends, or nil.
-	through *timerrole.Position
+	through *record.Position
 	held    held
 	firing  int // without the timers of slow entities
 	// stalled is set while the pass waits for firing timers to finish.
@@ -37,10 +37,10 @@ type pass struct {
 }
 
 // filter selects timers. Any goroutine may call it.
-type filter func(entity.Ref, timerrole.Role) bool
+type filter func(entity.Ref, record.TimerRole) bool
 
-func byRole(wanted func(timerrole.Role) bool) filter {
-	return func(_ entity.Ref, role timerrole.Role) bool { return wanted(role) }
+func byRole(wanted func(record.TimerRole) bool) filter {
+	return func(_ entity.Ref, role record.TimerRole) bool { return wanted(role) }
 }
 
 // timerSet notes that a commit has set a wanted timer. One that belongs to the next wave does not count as load.
@@ -54,7 +54,7 @@ func (p *pass) timerSet(at int64, nextWave bool) {
 func (t *Queue) begin(p *pass) {
 	p.running = true
 	p.began = time.Now()
-	p.position = timerrole.Position{}
+	p.position = record.Position{}
 	p.held = held{}
 	t.readPage(p)
 }

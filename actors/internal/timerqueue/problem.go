@@ -3,8 +3,7 @@ package timerqueue
 import (
 	"time"
 
-	"writ/base/storedtext"
-	"writ/base/timerrole"
+	"writ/base/record"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -28,7 +27,7 @@ const (
 // Due returns when a timer is due. A pending reply keeps its original deadline in the field Due even if a jump
 // of the clock has moved that deadline.
 func Due(timer *recordv1.Timer) int64 {
-	if timerrole.Of("", timer) == timerrole.PendingReply && timer.GetSetAt() != 0 && timer.GetAttempts() == 0 {
+	if record.RoleOf("", timer) == record.PendingReply && timer.GetSetAt() != 0 && timer.GetAttempts() == 0 {
 		return max(timer.GetDue(), timer.GetNext())
 	}
 	return timer.GetDue()
@@ -44,7 +43,7 @@ func Problem(timer *recordv1.Timer, now int64) string {
 		return Late
 	case timer.GetSetAt()-now > int64(aheadAfter) && Due(timer) > now:
 		return Ahead
-	case storedtext.TimerRejected(timer):
+	case record.TimerRejected(timer):
 		return Rejected
 	}
 	return ""

@@ -14,10 +14,9 @@ import (
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
 	"writ/actors/internal/nanos"
-	"writ/actors/internal/ports"
 	"writ/base/entityext"
+	"writ/base/record"
 	"writ/base/task"
-	"writ/base/timerrole"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -123,7 +122,7 @@ type dueTimer struct {
 type Shard struct {
 	Number     uint32
 	Store      Store
-	Leadership ports.Leadership
+	Leadership config.Leadership
 	// Actor is the shard actor. It must pass every Message that it receives to Queue.Receive.
 	Actor *actor.PID
 	// Refusals receives the reasons why due timers could not be fired.
@@ -136,20 +135,20 @@ type Shard struct {
 type Store interface {
 	// DueTimers returns up to limit timers after a position that are due by the given time, earliest first. If no further
 	// one is due, it also returns the time of the next, or 0.
-	DueTimers(after timerrole.Position, until int64, limit int) (due []timerrole.Due, next int64, err error)
+	DueTimers(after record.Position, until int64, limit int) (due []record.DueTimer, next int64, err error)
 	Timer(ref entity.Ref, name string) (*recordv1.Timer, error)
-	TimersWhere(of entity.Ref, after string, limit int, wanted func(timerrole.Role) bool,
+	TimersWhere(of entity.Ref, after string, limit int, wanted func(record.TimerRole) bool,
 		yield func(position string, ref entity.Ref, name string, t *recordv1.Timer)) (next string, err error)
 }
 
 // Message is a message that a shard actor receives on behalf of its timer queue.
-type Message interface{ term() ports.Leadership }
+type Message interface{ term() config.Leadership }
 
 // inTerm is embedded in each Message to say which term of leadership the message belongs to. The queue
 // ignores messages of other terms.
-type inTerm struct{ leadership ports.Leadership }
+type inTerm struct{ leadership config.Leadership }
 
-func (m inTerm) term() ports.Leadership { return m.leadership }
+func (m inTerm) term() config.Leadership { return m.leadership }
 
 type (
 	// timerSet reports that a commit has set timers.
@@ -171,10 +170,10 @@ type (
 )
 
 // Earliest holds the earliest due time among some timers for each role of their names, or 0.
-type Earliest [timerrole.Count]int64
+type Earliest [record.TimerRoles]int64
 
 // TimerSet returns the message that tells a queue when the timers are due that an entity has set.
-func TimerSet(leadership ports.Leadership, ref entity.Ref, next Earliest) Message {
+func TimerSet(leadership config.Leadership, ref entity.Ref, next Earliest) Message {
 	return &timerSet{inTerm{leadership}, ref, next}
 }
 
@@ -182,7 +181,7 @@ func TimerSet(leadership ports.Leadership, ref entity.Ref, next Earliest) Messag
 func Start(cfg *config.Config, system *actorsystem.System, shard Shard) *Queue {
 	t := &Queue{
 		Shard: shard, cfg: cfg, system: system, began: time.Now(),
-		main: &pass{task: timersTask, wants: byRole(timerrole.Role.HoldsWork)}, finished: newFinishedPass(),
+		main: &pass{task: timersTask, wants: byRole(record.TimerRole.HoldsWork)}, finished: newFinishedPass(),
 		firing: map[timerID]firing{}, fires: map[entity.Ref]line{},
 		kinds: entityext.Of(cfg.Registry).Load(), uncompared: schedules(cfg.Registry),
 	}
@@ -258,7 +257,7 @@ func (t *Queue) timerSet(m *timerSet) {
 		}
 		nextWave := t.fires[m.ref].count > 0 && at > t.cfg.Clock().Add(waveGap).UnixNano()
 		for p := range t.passes {
-			if !p.wants(m.ref, timerrole.Role(role)) {
+			if !p.wants(m.ref, record.TimerRole(role)) {
 				continue
 			}
 			p.timerSet(at, nextWave)

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/actors/internal/ports"
-	"writ/base/truncate"
+	"writ/actors/internal/config"
+	"writ/base/textutil"
 )
 
 const (
@@ -84,8 +84,8 @@ func (r *Refusals) forgetStale(now time.Time) {
 
 // refused counts a refused attempt to fire a timer, and makes the reason visible to operators.
 func (t *Queue) refused(id timerID, err error) {
-	t.cfg.Metrics.Add(ports.TimersRefused, "", 1)
-	reason := truncate.UTF8(err.Error(), t.cfg.Limits.Text)
+	t.cfg.Metrics.Add(config.TimersRefused, "", 1)
+	reason := textutil.Truncate(err.Error(), t.cfg.Limits.Text)
 	if t.Refusals.note(id, reason, time.Now()) {
 		t.cfg.Logger.Warn("a due timer cannot be fired", t.attr(),
 			slog.String("entity", id.ref.String()), slog.String("timer", id.name), slog.String("reason", reason))

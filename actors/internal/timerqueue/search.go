@@ -4,8 +4,8 @@ import (
 	"slices"
 	"sort"
 
+	"writ/base/record"
 	"writ/base/task"
-	"writ/base/timerrole"
 )
 
 const (
@@ -17,7 +17,7 @@ const (
 )
 
 // gap is a part of the index of due times that has no timer for a pass. The pass reads another one's backlog only once.
-type gap struct{ after, through timerrole.Position }
+type gap struct{ after, through record.Position }
 
 // gaps is sorted, and its elements do not overlap.
 type gaps []gap
@@ -26,7 +26,7 @@ type gaps []gap
 func (all gaps) before(at int64) (left gaps) {
 	for _, g := range all {
 		if g.through.At >= at {
-			g.through = timerrole.Position{At: at}
+			g.through = record.Position{At: at}
 		}
 		if g.after.Before(g.through) {
 			left = append(left, g)
@@ -36,7 +36,7 @@ func (all gaps) before(at int64) (left gaps) {
 }
 
 // firstBeyond returns the index of the first gap that ends after a position.
-func (all gaps) firstBeyond(p timerrole.Position) int {
+func (all gaps) firstBeyond(p record.Position) int {
 	return sort.Search(len(all), func(i int) bool { return p.Before(all[i].through) })
 }
 
@@ -58,7 +58,7 @@ type search struct {
 	store    Store
 	tasks    *task.Runner
 	wants    filter
-	position timerrole.Position
+	position record.Position
 	gaps     gaps
 
 	// next is the time of the first timer that is not due, if the search has come that far.
@@ -68,11 +68,11 @@ type search struct {
 
 	// It has passed so many unwanted timers since the position lastFound.
 	passed    int
-	lastFound timerrole.Position
+	lastFound record.Position
 }
 
 // find returns up to limit entries that are due by the given time, and moves past them.
-func (s *search) find(until int64, limit int) (found []timerrole.Due, _ error) {
+func (s *search) find(until int64, limit int) (found []record.DueTimer, _ error) {
 	s.lastFound = s.position
 	defer s.endGap()
 	for size := limit; ; size = min(2*size, keysPerRead) {
@@ -96,7 +96,7 @@ func (s *search) find(until int64, limit int) (found []timerrole.Due, _ error) {
 }
 
 // readIndex returns the next entries of the index. The long reads of all shards take turns.
-func (s *search) readIndex(until int64, limit int) (due []timerrole.Due, next int64, err error) {
+func (s *search) readIndex(until int64, limit int) (due []record.DueTimer, next int64, err error) {
 	if limit <= waveSize {
 		return s.store.DueTimers(s.position, until, limit)
 	}
@@ -105,7 +105,7 @@ func (s *search) readIndex(until int64, limit int) (due []timerrole.Due, next in
 }
 
 // visit moves to an entry, and reports whether it is wanted.
-func (s *search) visit(due timerrole.Due) bool {
+func (s *search) visit(due record.DueTimer) bool {
 	role := due.Role()
 	s.sawFinished = s.sawFinished || role.Finished()
 	wanted := s.wants(due.Entity, role)

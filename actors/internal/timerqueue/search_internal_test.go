@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/base/record"
 	"writ/base/system"
 	"writ/base/task"
-	"writ/base/timerrole"
 )
 
 // crowdedIndex has the same backlog for every search, and takes a millisecond for each read.
@@ -22,14 +22,14 @@ type crowdedIndex struct {
 	long, mostAtOnce int
 }
 
-func (s *crowdedIndex) DueTimers(after timerrole.Position, _ int64, limit int) (due []timerrole.Due, _ int64, _ error) {
+func (s *crowdedIndex) DueTimers(after record.Position, _ int64, limit int) (due []record.DueTimer, _ int64, _ error) {
 	if limit > waveSize {
 		s.addLong(1)
 		defer s.addLong(-1)
 	}
 	<-time.After(time.Millisecond)
 	for at := after.At + 1; at <= s.timers && len(due) < limit; at++ {
-		due = append(due, timerrole.Due{At: at})
+		due = append(due, record.DueTimer{At: at})
 	}
 	return due, 0, nil
 }
@@ -53,7 +53,7 @@ func TestLongSearchesLeaveCPUsToCommands(t *testing.T) {
 			var searches sync.WaitGroup
 			for range shards {
 				searches.Go(func() {
-					s := search{store: index, tasks: tasks, wants: func(entity.Ref, timerrole.Role) bool { return false }}
+					s := search{store: index, tasks: tasks, wants: func(entity.Ref, record.TimerRole) bool { return false }}
 					if _, err := s.find(math.MaxInt64, 16); err != nil || s.position.At != index.timers {
 						t.Errorf("a search has ended at %d: %v", s.position.At, err)
 					}

@@ -24,7 +24,7 @@ import (
 	"writ/actors/entitytest"
 	"writ/base/format"
 	"writ/base/protoref"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/node"
 	"writ/internal/services/backup"
 	"writ/internal/services/backup/restore"
@@ -201,7 +201,7 @@ func TestSilentNodeIsNoGapInTheArchivedLog(t *testing.T) {
 		}})
 		cluster.on.Store(true)
 		c.depositRound()
-		wait.Until(t, "the silent node is named", named.Load)
+		testutil.WaitUntil(t, "the silent node is named", named.Load)
 		nextPoint(t, archive)
 	})
 }
@@ -309,7 +309,7 @@ func testBackupRunEndsOnlyForAnotherCluster(t *testing.T) {
 	nextPoint(t, archive)
 
 	conn.to.Store(operate(t, 1, account.Kinds, twoShards, namedShop).conn())
-	wait.Until(t, "the backup process ends", func() bool { return len(ended) > 0 })
+	testutil.WaitUntil(t, "the backup process ends", func() bool { return len(ended) > 0 })
 	if err := <-ended; err == nil || !strings.Contains(err.Error(), "a directory of its own") {
 		t.Errorf("it has ended with %v", err)
 	}
@@ -413,7 +413,7 @@ func testClosingLaneWhoseDestinationLacksAnEvent(t *testing.T) {
 	dir, report = restoreBackup(t, archive, "--force", "--yes")
 	wantLane(report, 3)
 	r := resumed(t, dir)
-	wait.For(t, func(ctx context.Context) (bool, error) {
+	testutil.WaitFor(t, func(ctx context.Context) (bool, error) {
 		shown, err := r.Client().Show(ctx, "account", "x")
 		if err == nil && len(shown.GetOutgoing()) > 0 {
 			err = fmt.Errorf("the lanes are not purged: %v", shown.GetOutgoing())

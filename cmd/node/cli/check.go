@@ -11,7 +11,7 @@ import (
 	"writ/actors/apps"
 	"writ/actors/apps/schema"
 	"writ/actors/sink"
-	"writ/base/plural"
+	"writ/base/textutil"
 	"writ/internal/node/workersink"
 	"writ/internal/services/readers"
 	"writ/internal/tools/adminclient"
@@ -75,7 +75,7 @@ func printChanges(std streams, report *schema.Report) int {
 		fmt.Fprintf(std.out, "%s %s\n", label, oneLine(change.String()))
 	}
 	breaking := breakingChanges(report)
-	fmt.Fprintf(std.out, "%s, %s.\n", plural.Count(breaking, "breaking change"), plural.Count(len(report.Changes)-breaking, "warning"))
+	fmt.Fprintf(std.out, "%s, %s.\n", textutil.Count(breaking, "breaking change"), textutil.Count(len(report.Changes)-breaking, "warning"))
 	return breaking
 }
 

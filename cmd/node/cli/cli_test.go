@@ -24,7 +24,7 @@ import (
 	"writ/actors/account"
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
@@ -411,7 +411,7 @@ func TestNobodySpeaks(t *testing.T) {
 	defer func() { _ = l.Close() }()
 	start := time.Now()
 	call(t, "health", "--http", l.Addr().String(), "--wait", "200ms").says(t, 1, "no node answers")
-	wait.AtMost(t, "--wait 200ms", time.Since(start), askTimeout*9/10)
+	testutil.AtMost(t, "--wait 200ms", time.Since(start), askTimeout*9/10)
 	types := clusterAt(t, l.Addr().String()).Schemas(t.Context()).Of("account")
 	payload := &recordv1.Payload{Type: "nobody.knows.This", Data: []byte("x")}
 	start = time.Now()
@@ -797,7 +797,7 @@ func awaitSuccess(t *testing.T, check func() error) {
 	t.Helper()
 	began := time.Now()
 	for err := check(); err != nil; err = check() {
-		if time.Since(began) > wait.Timeout {
+		if time.Since(began) > testutil.WaitTimeout {
 			t.Fatal(err)
 		}
 		<-time.After(min(50*time.Millisecond+time.Since(began)/2, 2*time.Second))

@@ -7,7 +7,7 @@ import (
 	"os"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/exitcode"
 	nodev1 "writ/proto/writ/node/v1"
@@ -78,7 +78,7 @@ func (c *clusterCanStopCommand) await(ctx context.Context, cluster *adminclient.
 	for {
 		check, err := c.check(ctx, cluster)
 		final := check.GetCanStop() || err != nil && !adminclient.Unreachable(err)
-		if final || !time.Now().Before(deadline) || !pause.For(ctx, canStopRetry) {
+		if final || !time.Now().Before(deadline) || !syncutil.Sleep(ctx, canStopRetry) {
 			return check, err
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"writ/base/pause"
-	"writ/internal/api/shardwalk"
+	"writ/base/syncutil"
+	"writ/internal/api/route"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
@@ -66,7 +66,7 @@ func (c *clusterCompactCommand) eraseCallReasons(
 			continue
 		}
 		var undefined []string
-		err := shardwalk.Descend(ctx, tree, r.Shard, func(shard uint32) error {
+		err := route.Descend(ctx, tree, r.Shard, func(shard uint32) error {
 			res, err := admin.EraseCallReasons(ctx, &nodev1.EraseCallReasonsRequest{Shard: shard})
 			undefined = append(undefined, res.GetUndefinedSinks()...)
 			return err
@@ -143,7 +143,7 @@ func (c *clusterCompactCommand) compact(
 			copied = now
 			progressed = time.Now()
 		}
-		if !changing || time.Since(progressed) > compactPatience(s, r.Shard) || !pause.For(ctx, 250*time.Millisecond) {
+		if !changing || time.Since(progressed) > compactPatience(s, r.Shard) || !syncutil.Sleep(ctx, 250*time.Millisecond) {
 			return nil, fmt.Errorf("compacted %d of %s: %w", len(done), total, failed)
 		}
 	}

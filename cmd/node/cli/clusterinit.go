@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -42,7 +42,7 @@ func (c *clusterInitCommand) init(ctx context.Context, admin nodev1.AdminService
 	for end := time.Now().Add(c.Wait); ; {
 		res, err := admin.Init(ctx, &nodev1.InitRequest{DryRun: c.DryRun})
 		missing := adminclient.Unreachable(err) || status.Code(err) == codes.Unavailable
-		if !missing || time.Now().After(end) || !pause.For(ctx, 250*time.Millisecond) {
+		if !missing || time.Now().After(end) || !syncutil.Sleep(ctx, 250*time.Millisecond) {
 			return res, err
 		}
 	}

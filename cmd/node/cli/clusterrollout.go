@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/base/configfile"
+	"writ/base/textutil"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/rollout"
 )
@@ -64,7 +64,7 @@ func (c *clusterRolloutCommand) nodes(std streams) (*adminclient.Cluster, error)
 	if err != nil || c.OptionalToken == "" {
 		return cluster, err
 	}
-	token, err := configfile.Read(c.OptionalToken)
+	token, err := textutil.ReadFile(c.OptionalToken)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%w in %s", errNoRolloutToken, c.OptionalToken)
 	} else if err != nil {

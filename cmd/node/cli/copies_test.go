@@ -16,7 +16,7 @@ import (
 
 	"writ/actors/account"
 	"writ/base/problem"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
 	"writ/persistence/replica"
@@ -172,7 +172,7 @@ func (l *lab) exits(m *labMachine, text string) {
 func (l *lab) supervise(machines ...*labMachine) {
 	l.t.Helper()
 	since := time.Now()
-	wait.Until(l.t, "all nodes to stay ready", func() bool {
+	testutil.WaitUntil(l.t, "all nodes to stay ready", func() bool {
 		<-time.After(200 * time.Millisecond)
 		for _, m := range machines {
 			if len(m.node.Failed()) > 0 {
@@ -220,7 +220,7 @@ func (l *lab) problems(m *labMachine, code string) (messages []string) {
 
 func (l *lab) lists(m *labMachine, code string, texts ...string) {
 	l.t.Helper()
-	wait.For(l.t, func(context.Context) (any, error) {
+	testutil.WaitFor(l.t, func(context.Context) (any, error) {
 		all := strings.Join(l.problems(m, code), "\n")
 		if slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(all, text) }) {
 			<-time.After(time.Second)
@@ -353,7 +353,7 @@ func TestStaleSeedsAreNoticed(t *testing.T) {
 		l.writ(n[1], "cluster", "status").says(t, 0, "4 nodes")
 		l.stop(n[0])
 
-		wait.Until(t, "n1 to be left out", func() bool { return strings.Contains(l.writ(n[1], "cluster", "status").out, ", 3 nodes") })
+		testutil.WaitUntil(t, "n1 to be left out", func() bool { return strings.Contains(l.writ(n[1], "cluster", "status").out, ", 3 nodes") })
 		if res := l.writ(n[1], "cluster", "nodes"); strings.Contains(res.out, "n1") {
 			t.Error(res)
 		}
@@ -367,7 +367,7 @@ func TestStaleSeedsAreNoticed(t *testing.T) {
 		l.kill(l.all...)
 		l.serve(n[1], n[2])
 		l.start(added)
-		wait.Until(t, "readiness to name the seed", func() bool {
+		testutil.WaitUntil(t, "readiness to name the seed", func() bool {
 			_, text := fetch(t, http.MethodGet, credentialsOf(t).URL(added.address(1)+"/readyz"))
 			return strings.Contains(text, "no answer from "+n[0].address(2))
 		})

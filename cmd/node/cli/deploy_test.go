@@ -19,7 +19,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/worker"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
@@ -143,7 +143,7 @@ func testRollingDeployOfWorkers(t *testing.T) {
 	defer stopLoad()
 	for i := range 2 * entities {
 		clients.Go(func() {
-			for pause.For(load, 50*time.Millisecond) {
+			for syncutil.Sleep(load, 50*time.Millisecond) {
 				if _, err := c.Client().Submit(t.Context(), "visits", fmt.Sprint(i%entities), client.NewKey(), &v1.Open{Cause: "load"}, client.SubmitOptions{}); err != nil {
 					t.Error(err)
 					return

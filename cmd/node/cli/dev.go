@@ -21,11 +21,10 @@ import (
 	"github.com/alecthomas/kong"
 
 	"writ/actors/entity"
-	"writ/base/bearer"
-	"writ/base/durable"
-	"writ/base/pause"
-	"writ/base/shell"
+	"writ/base/credential"
+	"writ/base/syncutil"
 	"writ/base/system"
+	"writ/base/textutil"
 	"writ/cmd/node/node"
 	"writ/internal/node/telemetry"
 	"writ/internal/services/schemaguard"
@@ -48,11 +47,11 @@ type devCommand struct {
 	logFlags     `embed:""`
 	kong.Plugins
 
-	renewals *bearer.Source // nil unless the token is from a file
+	renewals *credential.Token // nil unless the token is from a file
 }
 
 // followToken implements [tokenFollower].
-func (c *devCommand) followToken(file *bearer.Source) { c.renewals = file }
+func (c *devCommand) followToken(file *credential.Token) { c.renewals = file }
 
 // readyFile is the content of --ready-file.
 type readyFile struct {
@@ -209,7 +208,7 @@ func awaitReadyWithExamples(ctx context.Context, nodes []*node.Node, worker *dev
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	watching.Go(func() {
-		for pause.For(ctx, 50*time.Millisecond) {
+		for syncutil.Sleep(ctx, 50*time.Millisecond) {
 			if strings.Contains(nodes[0].Readiness().Reasons["kinds"], "--no-examples") {
 				cancel(errExampleName)
 			}
@@ -383,7 +382,7 @@ func (c *devCommand) writeReadyFile(ready readyFile) error {
 	if err != nil {
 		return err
 	}
-	if err := durable.WriteFile(c.ReadyFile, append(text, '\n'), 0o644); err != nil {
+	if err := system.WriteFileSynced(c.ReadyFile, append(text, '\n'), 0o644); err != nil {
 		return fmt.Errorf("ready file: %w", err)
 	}
 	return nil
@@ -446,7 +445,7 @@ func raiseFormat(ctx context.Context, nodes []*node.Node, log io.Writer) {
 		for _, n := range nodes {
 			raised = n.RaiseFormat(patience) && raised
 		}
-		if raised || !pause.For(patience, 50*time.Millisecond) {
+		if raised || !syncutil.Sleep(patience, 50*time.Millisecond) {
 			if !raised && ctx.Err() == nil {
 				fmt.Fprintln(log, `warning: the data is still in an older format: "writ cluster upgrade" tells why`)
 			}
@@ -465,7 +464,7 @@ func settle(ctx context.Context, nodes []*node.Node) error {
 	patience, cancel := context.WithTimeout(ctx, settleFor)
 	defer cancel()
 	for slices.ContainsFunc(nodes, unsettled) {
-		if !pause.For(patience, 20*time.Millisecond) {
+		if !syncutil.Sleep(patience, 20*time.Millisecond) {
 			break
 		}
 	}
@@ -487,7 +486,7 @@ func (c *devCommand) announce(out io.Writer, ready readyFile, kinds definers) er
 		addrs = append(addrs, n.GRPC)
 	}
 	all, first := strings.Join(addrs, ","), ready.Nodes[0]
-	dialect := shell.Native()
+	dialect := textutil.NativeShell()
 	program := dialect.Program(os.Args[0])
 	tokens := ""
 	if c.Tokens != "" {

@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 )
 
 // hangUpWithin is the longest time between the loss of a terminal and the SIGHUP that belongs to it. Either can
@@ -26,7 +26,7 @@ func untilTerminalCloses(ctx context.Context) (context.Context, context.CancelFu
 	signal.Notify(hangUps, syscall.SIGHUP) // never stopped, so that a second signal cannot cut the shutdown short
 	go func() {
 		var hungUp time.Time
-		for pause.For(ctx, 200*time.Millisecond) && hasTerminal() {
+		for syncutil.Sleep(ctx, 200*time.Millisecond) && hasTerminal() {
 			select {
 			case <-hangUps:
 				hungUp = time.Now()

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"writ/actors/apps/manifest"
-	"writ/base/bearer"
-	"writ/base/pause"
-	"writ/base/processgroup"
+	"writ/base/credential"
+	"writ/base/syncutil"
+	"writ/base/system"
 	"writ/cmd/node/node"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/scaffold"
@@ -31,7 +31,7 @@ type devWorker struct {
 	argv      []string
 	nodes     []readyNode
 	std       streams
-	renewals  *bearer.Source
+	renewals  *credential.Token
 	sources   devSources
 	seen      string // the sources before the latest manifest was written
 	previewed []byte // the manifest for the first deploy, if it has been read
@@ -71,7 +71,7 @@ func (w *devWorker) watch(ctx context.Context) {
 	cluster := w.cluster()
 	defer cluster.Close()
 	starting := false
-	for last := w.seen; pause.For(ctx, 300*time.Millisecond); {
+	for last := w.seen; syncutil.Sleep(ctx, 300*time.Millisecond); {
 		now := w.sources.fingerprint()
 		switch {
 		case now != w.seen && now == last: // reload only once the files have stopped changing
@@ -104,7 +104,7 @@ func (w *devWorker) awaitConnected(ctx context.Context) {
 	defer cancel()
 	cluster := w.cluster()
 	defer cluster.Close()
-	for !w.exited.Load() && pause.For(ctx, 50*time.Millisecond) {
+	for !w.exited.Load() && syncutil.Sleep(ctx, 50*time.Millisecond) {
 		if w.isConnected(ctx, cluster) {
 			w.warnOfOldLibrary(ctx, cluster)
 			return
@@ -207,16 +207,16 @@ func (w *devWorker) reload(ctx context.Context) error {
 
 // supervise runs the worker, and restarts it whenever it exits.
 func (w *devWorker) supervise(ctx context.Context) {
-	for pause.For(ctx, time.Millisecond) {
+	for syncutil.Sleep(ctx, time.Millisecond) {
 		cmd := exec.CommandContext(ctx, w.argv[0], w.argv[1:]...)
 		cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), w.urlVariable()), w.std.out, w.std.err
 		if w.renewals != nil {
 			cmd.Env = append(cmd.Env, "WRIT_TOKEN="+w.renewals.Latest())
 		}
 		cmd.WaitDelay = 5 * time.Second
-		err := processgroup.Run(ctx, cmd)
+		err := system.RunGroup(ctx, cmd)
 		w.exited.Store(true)
-		if pause.For(ctx, time.Second) {
+		if syncutil.Sleep(ctx, time.Second) {
 			fmt.Fprintf(w.std.err, "the worker has exited (%v): restarting it\n", err)
 		}
 	}

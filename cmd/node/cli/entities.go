@@ -12,9 +12,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/apps/stored"
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/catalogjson"
 	"writ/internal/tools/adminclient"
 )
 
@@ -95,7 +95,7 @@ func (c *entitiesCountCommand) Run(ctx context.Context, std streams, cl *client.
 	}
 	c.doubtTenant(ctx, std, cl, c.Kind, n.Entities == 0)
 	if c.JSON {
-		return printJSON(std.out, catalogjson.Count{Count: n.Entities, Age: n.Age.Seconds(), Unindexed: n.Unindexed})
+		return printJSON(std.out, stored.Count{Count: n.Entities, Age: n.Age.Seconds(), Unindexed: n.Unindexed})
 	}
 	_, err = fmt.Fprintln(std.out, n.Entities)
 	caveats(std.err, c.Stale, n.Age, n.Unindexed)
@@ -141,7 +141,7 @@ func (c *entitiesListCommand) Run(ctx context.Context, std streams, cl *client.C
 
 const listOpening = `{"entities":[`
 
-func (c *entitiesListCommand) print(to io.Writer, entities []catalogjson.Entity, first bool) error {
+func (c *entitiesListCommand) print(to io.Writer, entities []stored.Entity, first bool) error {
 	out := bufio.NewWriter(to) // Flush returns the first write error
 	table := newTable(out)
 	for i, e := range entities {
@@ -176,7 +176,7 @@ func (c *entitiesListCommand) conclude(std streams, all client.Page[proto.Messag
 		if listed == 0 {
 			fmt.Fprint(std.out, listOpening)
 		}
-		rest := compactJSON(catalogjson.Page{Next: all.Next, Age: all.Age.Seconds(), Unindexed: all.Unindexed})
+		rest := compactJSON(stored.Page{Next: all.Next, Age: all.Age.Seconds(), Unindexed: all.Unindexed})
 		_, err := fmt.Fprintf(std.out, "\n],%s\n", rest[1:])
 		return err
 	}
@@ -194,7 +194,7 @@ func compactJSON(v any) string {
 	return string(text)
 }
 
-func stateText(e catalogjson.Entity) string {
+func stateText(e stored.Entity) string {
 	switch {
 	case e.Deleted:
 		return "deleted"
@@ -204,10 +204,10 @@ func stateText(e catalogjson.Entity) string {
 	return compactJSON(e.State)
 }
 
-func entitiesJSON(m *adminclient.Types, list []client.Entity[proto.Message]) []catalogjson.Entity {
-	out := make([]catalogjson.Entity, len(list))
+func entitiesJSON(m *adminclient.Types, list []client.Entity[proto.Message]) []stored.Entity {
+	out := make([]stored.Entity, len(list))
 	for i, e := range list {
-		out[i] = catalogjson.Entity{ID: e.ID, Version: e.Version, Deleted: e.Deleted, IndexValue: e.IndexValue}
+		out[i] = stored.Entity{ID: e.ID, Version: e.Version, Deleted: e.Deleted, IndexValue: e.IndexValue}
 		if e.State != nil {
 			out[i].State = m.JSON(e.State)
 		}
@@ -246,7 +246,7 @@ func (c *entitiesWatchCommand) Run(ctx context.Context, std streams, cl *client.
 	cursor, empty := "", true
 	for batch, failure := range client.Watch(ctx, cl, anyKind(c.Kind), client.WatchOptions{ID: *cmp.Or(c.ID, new("")), Cursor: c.Cursor, Existing: c.Existing}) {
 		if err = failure; err == nil {
-			err = c.print(std.out, catalogjson.Changes{Entities: entitiesJSON(schemas.Of(c.Kind), batch.Entities), Cursor: batch.Cursor, CaughtUp: batch.CaughtUp})
+			err = c.print(std.out, stored.Changes{Entities: entitiesJSON(schemas.Of(c.Kind), batch.Entities), Cursor: batch.Cursor, CaughtUp: batch.CaughtUp})
 		}
 		if err != nil {
 			break
@@ -272,7 +272,7 @@ func (c *entitiesWatchCommand) Run(ctx context.Context, std streams, cl *client.
 	return err
 }
 
-func (c *entitiesWatchCommand) print(to io.Writer, batch catalogjson.Changes) error {
+func (c *entitiesWatchCommand) print(to io.Writer, batch stored.Changes) error {
 	if c.JSON {
 		return json.NewEncoder(to).Encode(batch)
 	}

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"writ/base/catalogjson"
+	"writ/actors/apps/stored"
 	"writ/internal/tools/exitcode"
 	"writ/test/helpers/virtual"
 )
@@ -33,7 +33,7 @@ func testEntities(t *testing.T) {
 	next := lastWord(wants("entities list --limit 1", 0, "a9"))
 	wants("entities list --states --page-token "+next, 0, "2 listed")
 	for flags, want := range map[string]int{"--states": 3, "--token other" + token: 0} {
-		var page catalogjson.Page
+		var page stored.Page
 		if err := json.Unmarshal([]byte(call(t, strings.Fields("entities list --json "+flags)...).out), &page); err != nil || len(page.Entities) != want {
 			t.Errorf("%s: %+v, %v", flags, page, err)
 		}

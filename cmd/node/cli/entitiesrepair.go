@@ -11,7 +11,7 @@ import (
 
 	"writ/base/commandjson"
 	"writ/base/protoref"
-	"writ/base/userjson"
+	"writ/base/textutil"
 	"writ/internal/api/auth"
 	"writ/internal/services/backup"
 	"writ/internal/tools/adminclient"
@@ -160,7 +160,7 @@ func readObject(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return userjson.Object(text)
+	return textutil.JSONObject(text)
 }
 
 // readBackup adds the entity's state and tables from the backup to the request.

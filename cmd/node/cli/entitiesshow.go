@@ -12,9 +12,9 @@ import (
 
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"writ/actors/apps/stored"
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/catalogjson"
 	"writ/internal/tools/adminclient"
 )
 
@@ -38,16 +38,16 @@ func (c *entitiesShowCommand) Run(ctx context.Context, std streams, cl *client.C
 	}
 	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	res, err := cl.Show(ctx, c.Kind, c.ID, client.ShowOptions{Limit: c.Limit, Stale: c.Stale, Table: c.Table, From: string(catalogjson.ParseKey(c.From))})
+	res, err := cl.Show(ctx, c.Kind, c.ID, client.ShowOptions{Limit: c.Limit, Stale: c.Stale, Table: c.Table, From: string(stored.ParseKey(c.From))})
 	if err != nil {
 		return err
 	}
-	h := catalogjson.HistoryOf(res, nil)
+	h := stored.CommandHistoryOf(res, nil)
 	c.doubtTenant(ctx, std, cl, c.Kind, h.Version == 0 || c.Table != "" && len(res.GetEntries()) == 0)
 	if state := res.GetEntity().GetState(); state != nil {
 		h.State = types.JSON(state)
 	}
-	h.Entries = catalogjson.EntriesOf(res, func(value *anypb.Any) any { return types.JSON(value) })
+	h.Entries = stored.EntriesOf(res, func(value *anypb.Any) any { return types.JSON(value) })
 	if c.JSON {
 		return printJSON(std.out, h)
 	}
@@ -69,7 +69,7 @@ func (c *entitiesShowCommand) Run(ctx context.Context, std streams, cl *client.C
 	return err
 }
 
-func (c *entitiesShowCommand) printEntries(std streams, h catalogjson.History) (err error) {
+func (c *entitiesShowCommand) printEntries(std streams, h stored.CommandHistory) (err error) {
 	if len(h.Entries) == 0 {
 		fmt.Fprintf(std.err, "no entries; the tables that have some: %s\n", or(strings.Join(h.Tables, ", "), "none"))
 		return nil
@@ -85,7 +85,7 @@ func (c *entitiesShowCommand) printEntries(std streams, h catalogjson.History) (
 	return err
 }
 
-func printHistory(out io.Writer, kind string, h catalogjson.History) (err error) {
+func printHistory(out io.Writer, kind string, h stored.CommandHistory) (err error) {
 	table := newTable(out)
 	line := func(cells ...any) { err = cmp.Or(err, row(table, cells...)) }
 	heading := func(i int, cells ...any) {

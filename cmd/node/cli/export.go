@@ -17,7 +17,7 @@ import (
 	"writ/actors/apps"
 	"writ/actors/apps/schema"
 	"writ/actors/apps/stored"
-	"writ/base/plural"
+	"writ/base/textutil"
 	"writ/internal/services/backup"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/export"
@@ -90,10 +90,10 @@ func (c *exportCommand) Run(ctx context.Context, std streams, cluster *adminclie
 	}
 	for _, kind := range slices.Sorted(maps.Keys(w.Unserved)) {
 		gaps = append(gaps, fmt.Sprintf("left out %s of read model %s, for which no revision was serving yet",
-			plural.Of(w.Unserved[kind], "entity", "entities"), oneLine(kind)))
+			textutil.Plural(w.Unserved[kind], "entity", "entities"), oneLine(kind)))
 	}
 	fmt.Fprintf(std.err, "exported %s, %s and %s\n", count(int(w.States), "state"),
-		plural.Of(w.TableEntries, "table entry", "table entries"), plural.Of(w.JournalEntries, "journal entry", "journal entries"))
+		textutil.Plural(w.TableEntries, "table entry", "table entries"), textutil.Plural(w.JournalEntries, "journal entry", "journal entries"))
 	if c.From == nil && w.States+w.TableEntries+w.JournalEntries == 0 {
 		c.noteAssumedTenant(ctx, cluster.Tenant)
 	}

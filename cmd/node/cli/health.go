@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"writ/actors/client"
-	"writ/base/configfile"
-	"writ/base/dial"
+	"writ/base/rpc"
 	"writ/base/socket"
+	"writ/base/textutil"
 	"writ/internal/tools/exitcode"
 )
 
@@ -37,7 +37,7 @@ const askTimeout = 5 * time.Second
 // Run implements the subcommand.
 func (c *healthCommand) Run(ctx context.Context, std streams) error {
 	if c.HTTP == "" {
-		written, _ := configfile.Read(c.AddressFile) // ignore the error and use the default address, because "writ dev" writes no address file
+		written, _ := textutil.ReadFile(c.AddressFile) // ignore the error and use the default address, because "writ dev" writes no address file
 		c.HTTP = cmp.Or(strings.TrimSpace(string(written)), "127.0.0.1:7401")
 	}
 	if err := client.CheckAddress(c.HTTP); err != nil {
@@ -91,7 +91,7 @@ func (c *healthCommand) ask(ctx context.Context) (ok bool, text string, err erro
 		if whole, ok := errors.AsType[*url.Error](err); ok { // unwrap the error, because its text repeats the URL
 			err = whole.Err
 		}
-		return false, "", fmt.Errorf("no node answers at %s: %s", c.HTTP, strings.ReplaceAll(dial.Reason(err), context.DeadlineExceeded.Error(), "timed out"))
+		return false, "", fmt.Errorf("no node answers at %s: %s", c.HTTP, strings.ReplaceAll(rpc.DialReason(err), context.DeadlineExceeded.Error(), "timed out"))
 	}
 	defer res.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(res.Body, 64<<10))

@@ -9,9 +9,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/apps/stored"
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/catalogjson"
 	"writ/internal/tools/adminclient"
 )
 
@@ -65,7 +65,7 @@ func (c *journalReadCommand) print(to io.Writer, types *adminclient.Types, entri
 	out := bufio.NewWriter(to) // Flush returns the first write error
 	for _, e := range entries {
 		if event := types.JSON(e.Event); c.JSON {
-			fmt.Fprintln(out, compactJSON(catalogjson.JournalEntry{Sequence: e.Sequence, Time: e.Time, Version: e.Version, Event: event, Cursor: e.Cursor}))
+			fmt.Fprintln(out, compactJSON(stored.JournalEntry{Sequence: e.Sequence, Time: e.Time, Version: e.Version, Event: event, Cursor: e.Cursor}))
 		} else {
 			_ = row(out, e.Sequence, e.Time.Format(time.RFC3339), compactJSON(event))
 		}

@@ -11,7 +11,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/entitytest"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	"writ/internal/tools/exitcode"
@@ -66,7 +66,7 @@ func (o operated) writeDiary(id string, entries int64) {
 
 func (o operated) awaitReadModel(kind string, state writv1.Projection_State) {
 	o.t.Helper()
-	wait.For(o.t, func(ctx context.Context) (bool, error) {
+	testutil.WaitFor(o.t, func(ctx context.Context) (bool, error) {
 		p, err := o.Client().Projection(ctx, kind)
 		if err == nil && p.GetState() != state {
 			err = fmt.Errorf("the read model is {%v}, want %v", p, state)
@@ -78,7 +78,7 @@ func (o operated) awaitReadModel(kind string, state writv1.Projection_State) {
 // awaitDigest waits until the read model is current, and a revision has folded these entries of diary j0.
 func (o operated) awaitDigest(revision uint32, entries string) {
 	o.t.Helper()
-	wait.For(o.t, func(ctx context.Context) (bool, error) {
+	testutil.WaitFor(o.t, func(ctx context.Context) (bool, error) {
 		p, err := o.Client().Projection(ctx, "digest")
 		if err != nil {
 			return false, err
@@ -151,7 +151,7 @@ func testJournalsAndRepliesAcrossARestore(t *testing.T) {
 	old.writ("lanes", "pause", "--destination", "desk", "--yes")
 	old.writeDiary("j0", 1)
 	issued := client.SubmitOptions{IssuedAt: time.Now(), NoWait: true}
-	wait.For(t, func(ctx context.Context) (bool, error) {
+	testutil.WaitFor(t, func(ctx context.Context) (bool, error) {
 		_, _, err := client.Call(ctx, old.Client(), ask, "d", "key", &count{Value: 40}, issued)
 		if !strings.Contains(fmt.Sprint(err), "pending until") {
 			return false, fmt.Errorf("the reply is not pending: %w", err)

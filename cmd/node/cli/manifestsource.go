@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"writ/actors/apps/manifest"
-	"writ/base/configfile"
-	"writ/base/pause"
-	"writ/base/processgroup"
+	"writ/base/syncutil"
+	"writ/base/system"
+	"writ/base/textutil"
 )
 
 // manifestOf runs the app's program, given by argv, with environment variables that make it write its
@@ -39,9 +39,9 @@ func manifestOf(ctx context.Context, std streams, argv []string, env ...string) 
 	defer func() { _ = output.Close() }()
 	file := filepath.Join(dir, "manifest")
 	find := func() ([]byte, error) {
-		text, err := configfile.Read(file)
+		text, err := textutil.ReadFile(file)
 		if err != nil { // a program in a container prints its manifest
-			text, _ = configfile.Read(output.Name())
+			text, _ = textutil.ReadFile(output.Name())
 		}
 		return manifestLine(text, "the output of "+argv[0])
 	}
@@ -51,9 +51,9 @@ func manifestOf(ctx context.Context, std streams, argv []string, env ...string) 
 	running, stop := context.WithCancel(ctx)
 	defer stop()
 	go func() {
-		for pause.For(running, 100*time.Millisecond) {
+		for syncutil.Sleep(running, 100*time.Millisecond) {
 			if line, _ := find(); json.Valid(line) {
-				pause.For(running, exitTime)
+				syncutil.Sleep(running, exitTime)
 				stop()
 			}
 		}
@@ -61,7 +61,7 @@ func manifestOf(ctx context.Context, std streams, argv []string, env ...string) 
 	cmd := exec.CommandContext(running, argv[0], argv[1:]...)
 	cmd.Env = append(slices.Concat(os.Environ(), env), manifest.PrintEnv+"=1", manifest.FileEnv+"="+file)
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = output, std.err, time.Second
-	if err := processgroup.Run(running, cmd); err != nil && (running.Err() == nil || ctx.Err() != nil) && !errors.Is(err, exec.ErrWaitDelay) {
+	if err := system.RunGroup(running, cmd); err != nil && (running.Err() == nil || ctx.Err() != nil) && !errors.Is(err, exec.ErrWaitDelay) {
 		return nil, fmt.Errorf("%s must print its manifest and exit when %s is set: %w", argv[0], manifest.PrintEnv, cmp.Or(ctx.Err(), err))
 	}
 	return find()
@@ -94,7 +94,7 @@ func manifestLine(text []byte, where string) (found []byte, _ error) {
 
 // readManifest reads a file with a worker's output, or with a manifest that an editor or a shell has reformatted.
 func readManifest(path string) ([]byte, error) {
-	text, err := configfile.Read(path)
+	text, err := textutil.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}

@@ -12,9 +12,9 @@ import (
 
 	"github.com/schollz/progressbar/v3"
 
-	"writ/base/pause"
-	"writ/base/plural"
 	"writ/base/socket"
+	"writ/base/syncutil"
+	"writ/base/textutil"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/mirror"
 )
@@ -84,7 +84,7 @@ func (c *mirrorCommand) Run(ctx context.Context, std streams, cluster *adminclie
 	tables, problems := m.Totals()
 	_, err = fmt.Fprintf(std.out, "mirrored %s into the schema %s\n", count(tables, "kind"), oneLine(c.Schema))
 	if problems > 0 {
-		return fmt.Errorf("PostgreSQL lacks values of %s: see the table %s._problems", plural.Of(problems, "entity", "entities"), oneLine(c.Schema))
+		return fmt.Errorf("PostgreSQL lacks values of %s: see the table %s._problems", textutil.Plural(problems, "entity", "entities"), oneLine(c.Schema))
 	}
 	return err
 }
@@ -110,7 +110,7 @@ func (d *copyDisplay) Write(line []byte) (int, error) {
 func (d *copyDisplay) show(ctx context.Context, m *mirror.Mirror, log *slog.Logger) {
 	defer d.update(false, 0)
 	var before int64
-	for logged := time.Now(); pause.For(ctx, 200*time.Millisecond); {
+	for logged := time.Now(); syncutil.Sleep(ctx, 200*time.Millisecond); {
 		copying := m.Copying()
 		switch {
 		case !copying:

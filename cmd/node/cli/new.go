@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"writ/base/shell"
+	"writ/base/textutil"
 	"writ/internal/tools/exitcode"
 	"writ/internal/tools/scaffold"
 )
@@ -26,7 +26,7 @@ type newCommand struct {
 // firstSteps returns the commands that test and run a new project in Python or TypeScript. They suit every shell.
 func firstSteps(language string) string {
 	if language == "python" {
-		return fmt.Sprintf("  %[1]s -m unittest\n  writ dev --no-examples -- %[1]s worker.py\n", shell.Native().Python())
+		return fmt.Sprintf("  %[1]s -m unittest\n  writ dev --no-examples -- %[1]s worker.py\n", textutil.NativeShell().Python())
 	}
 	return `  npm install --no-package-lock
   npm test

@@ -12,7 +12,7 @@ import (
 	"writ/actors/account"
 	"writ/actors/client"
 	"writ/actors/worker"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/cmd/node/node"
 	"writ/internal/tools/exitcode"
 	"writ/test/helpers/virtual"
@@ -54,7 +54,7 @@ func TestDefinitionsSendCredentialsOnlyOverTLS(t *testing.T) {
 		dir := t.TempDir()
 		secret := func(name, value string) {
 			noError(t, os.WriteFile(filepath.Join(dir, name), []byte(value), 0o600))
-			pause.For(t.Context(), time.Second) // nodes cache a secret
+			syncutil.Sleep(t.Context(), time.Second) // nodes cache a secret
 		}
 		secret("s", "whsec_c2l4dGVlbiBieXRlcyEhIQ==")
 		c := operate(t, 1, account.Kinds, func(cfg *node.Config) { cfg.Secrets = dir })

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"writ/actors/apps/stored"
 	"writ/actors/client"
-	"writ/base/catalogjson"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -36,20 +36,20 @@ func (c *projectionsStatusCommand) Run(ctx context.Context, std streams, cl *cli
 			return err
 		}
 	}
-	all, healthy := []catalogjson.Projection{}, true
+	all, healthy := []stored.Projection{}, true
 	for _, kind := range kinds {
 		p, err := cl.Projection(ctx, kind)
 		if err != nil {
 			return err
 		}
-		all = append(all, catalogjson.ProjectionOf(p))
+		all = append(all, stored.ProjectionOf(p))
 		healthy = healthy && p.GetState() != writv1.Projection_STUCK && p.GetState() != writv1.Projection_INCOMPLETE
 	}
-	if len(all) > 0 && !slices.ContainsFunc(all, func(p catalogjson.Projection) bool { return p.Entities > 0 }) {
+	if len(all) > 0 && !slices.ContainsFunc(all, func(p stored.Projection) bool { return p.Entities > 0 }) {
 		c.noteAssumedTenant(ctx, c.cluster.Tenant)
 	}
 	if c.JSON {
-		err = printJSON(std.out, map[string][]catalogjson.Projection{"projections": all})
+		err = printJSON(std.out, map[string][]stored.Projection{"projections": all})
 	} else {
 		err = printProjections(std.out, all)
 	}
@@ -59,7 +59,7 @@ func (c *projectionsStatusCommand) Run(ctx context.Context, std streams, cl *cli
 	return err
 }
 
-func printProjections(out io.Writer, all []catalogjson.Projection) error {
+func printProjections(out io.Writer, all []stored.Projection) error {
 	if len(all) == 0 {
 		_, err := fmt.Fprintln(out, "No kind is a read model.")
 		return err

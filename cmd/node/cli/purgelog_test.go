@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/virtual"
@@ -38,7 +38,7 @@ func (c *roleCluster) holdLogs() (release func()) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		for pause.For(ctx, time.Second) {
+		for syncutil.Sleep(ctx, time.Second) {
 			keep(2, 2, 2, 2)
 		}
 	}()

@@ -14,7 +14,7 @@ import (
 
 	"writ/actors/account"
 	"writ/base/problem"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
 	"writ/test/helpers/virtual"
@@ -28,7 +28,7 @@ func testNodeStaysReadyBesideAShardWithoutMajority(t *testing.T) {
 	secure(t)
 	c := operate(t, 5, account.Kinds)
 	admin := clusterAt(t, c.Addresses("n1").GRPC)
-	holders := wait.For(t, func(ctx context.Context) ([]string, error) {
+	holders := testutil.WaitFor(t, func(ctx context.Context) ([]string, error) {
 		s, err := admin.Status(ctx)
 		if err != nil || len(s.GetMetaVoters()) < 5 { // else the meta group could lose its majority, too
 			return nil, fmt.Errorf("the meta voters are %v: %w", s.GetMetaVoters(), err)
@@ -42,7 +42,7 @@ func testNodeStaysReadyBesideAShardWithoutMajority(t *testing.T) {
 	c.Kill(holders[0])
 	c.Kill(holders[1])
 
-	r := wait.For(t, func(context.Context) (node.Readiness, error) {
+	r := testutil.WaitFor(t, func(context.Context) (node.Readiness, error) {
 		r := c.Node(holders[2]).Readiness()
 		settled := len(r.Reasons) == 0 && r.Shards[0] != ""
 		for _, reason := range r.Shards {

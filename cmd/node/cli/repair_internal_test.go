@@ -18,7 +18,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/socket"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
 	"writ/internal/tools/adminclient"
@@ -168,7 +168,7 @@ func testNodeRefusesToMisread(t *testing.T) {
 	}
 	refuses := func(n *node.Node) {
 		t.Helper()
-		wait.Until(t, "the node to refuse", func() bool {
+		testutil.WaitUntil(t, "the node to refuse", func() bool {
 			r := n.Readiness()
 			return !r.Ready && strings.Contains(r.Reasons["kinds"], "its state changes") && len(r.Shards) == 0
 		})
@@ -229,7 +229,7 @@ func testNodeRefusesWithoutANeededUpgrade(t *testing.T) {
 	restart(upgraded)
 	testnode.AwaitReady(t, n)
 	restart(withState[*testingv1.Told]("till"))
-	wait.Until(t, "the node to refuse", func() bool {
+	testutil.WaitUntil(t, "the node to refuse", func() bool {
 		return strings.Contains(n.Readiness().Reasons["kinds"], "cannot read the states that are stored as")
 	})
 	restart(upgraded)

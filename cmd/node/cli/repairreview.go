@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/base/catalogjson"
+	"writ/actors/apps/stored"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -43,7 +43,7 @@ func printDifference(w io.Writer, types *adminclient.Types, res *nodev1.RepairEn
 		pair("state", res.GetStateBefore(), res.GetStateAfter())
 	}
 	for _, e := range res.GetEntries() {
-		pair(oneLine(e.GetTable()+"/"+catalogjson.KeyText(e.GetKey())), e.GetBefore(), e.GetAfter())
+		pair(oneLine(e.GetTable()+"/"+stored.KeyText(e.GetKey())), e.GetBefore(), e.GetAfter())
 	}
 	if more := res.GetChangedEntries() - uint64(len(res.GetEntries())); more > 0 {
 		fmt.Fprintf(w, "  and %d more changes to tables\n", more)

@@ -12,7 +12,7 @@ import (
 
 	"writ/actors/apps/saga"
 	"writ/actors/client"
-	"writ/base/lineage"
+	"writ/base/metastate"
 	"writ/base/problem"
 	"writ/cmd/node/node"
 	"writ/internal/services/backup"
@@ -152,7 +152,7 @@ func (c *clusterResumeCommand) change(ctx context.Context, std streams, admin no
 	if c.DryRun {
 		return c.preview(ctx, std, req)
 	}
-	if s, err := c.cluster.Status(ctx); err == nil && lineage.Latest(s.GetMeta()).GetPaused() {
+	if s, err := c.cluster.Status(ctx); err == nil && metastate.LatestRestore(s.GetMeta()).GetPaused() {
 		fmt.Fprintln(std.err, "resuming takes up to a minute, so that a client whose clock is ahead causes no duplicate")
 	}
 	res, err := admin.Resume(ctx, req)
@@ -169,7 +169,7 @@ func (c *clusterResumeCommand) change(ctx context.Context, std streams, admin no
 		// Ignore errors, because the cluster has already been resumed. Also ignore the status of a lagging
 		// node that still reports the cluster as paused.
 		st, _ := admin.Status(ctx, &nodev1.StatusRequest{})
-		if r := lineage.Latest(st.GetMeta()); r != nil && !r.GetPaused() {
+		if r := metastate.LatestRestore(st.GetMeta()); r != nil && !r.GetPaused() {
 			res.TimersHeld, res.WaitingFor = r.GetTimersHeld(), r.GetWaitingFor()
 		}
 	}
@@ -264,13 +264,13 @@ func heldTimers(waitingFor string) string {
 
 // restoredLine returns a line that names the cluster from which this one was restored, or "" if it was not.
 func restoredLine(s *nodev1.MetaState) string {
-	r := lineage.Latest(s)
+	r := metastate.LatestRestore(s)
 	if r == nil {
 		return ""
 	}
 	line := fmt.Sprintf("restored from cluster %s at %s, epoch %d", r.GetFormerClusterId(), exactly(time.Unix(0, r.GetRestoredAt())), r.GetEpoch())
 	switch {
-	case lineage.RefusesClients(r):
+	case metastate.RefusesClients(r):
 		line += `; PAUSED: commands, events, sinks, sources and timers wait for "writ cluster resume"`
 	case r.GetPaused():
 		line += `; PAUSED: it takes commands, but has not replaced that cluster, and sinks, sources and timers wait for "writ cluster resume"`

@@ -18,7 +18,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/entitytest"
 	"writ/base/socket"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
@@ -147,7 +147,7 @@ func TestTimersWaitForWhatWouldCancelThem(t *testing.T) {
 		t.Errorf("the paused cluster has changed an order: %s", got)
 	}
 	r.writ("cluster", "resume").says(t, 0, "sources resumed: in", "timers are running")
-	wait.Until(t, "the unpaid order has expired", func() bool { return state("unpaid") == "placed expired " })
+	testutil.WaitUntil(t, "the unpaid order has expired", func() bool { return state("unpaid") == "placed expired " })
 	if got := state("paid"); got != "placed paid " {
 		t.Errorf("the paid order: %s", got)
 	}
@@ -204,7 +204,7 @@ func testOldClusterIsFenced(t *testing.T) {
 		}
 		return isNew
 	}
-	wait.Until(t, "the new cluster to answer a list", listsNew)
+	testutil.WaitUntil(t, "the new cluster to answer a list", listsNew)
 	if !listsNew() {
 		t.Error("the old cluster has answered a client that knows the new one")
 	}
@@ -222,7 +222,7 @@ func testOldClusterIsFenced(t *testing.T) {
 	n := testnode.Start(t, cfg)
 	select {
 	case err = <-n.Failed():
-	case <-time.After(wait.Timeout):
+	case <-time.After(testutil.WaitTimeout):
 	}
 	noError(t, n.Kill())
 	if !strings.Contains(fmt.Sprint(err), replaced) {

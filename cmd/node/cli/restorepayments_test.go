@@ -21,7 +21,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/worker"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/node"
 	"writ/connectors"
 	"writ/internal/tools/adminclient"
@@ -167,7 +167,7 @@ func payUnderFaults(t *testing.T, seed uint64, backups int) *lostCluster {
 func (o operated) awaitRest() (parked map[string]int) {
 	o.t.Helper()
 	admin, calm := clusterAt(o.t, o.Addresses("n1").GRPC).Admin(), 0
-	return wait.For(o.t, func(ctx context.Context) (map[string]int, error) {
+	return testutil.WaitFor(o.t, func(ctx context.Context) (map[string]int, error) {
 		parked := map[string]int{}
 		err := adminclient.EachLane(ctx, admin, &nodev1.ListLanesRequest{}, func(l adminclient.Lane) error {
 			parked[l.Info.GetDestination().GetKind()]++

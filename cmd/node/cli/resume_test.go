@@ -11,7 +11,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/entitytest"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/cmd/node/node"
 	"writ/internal/tools/exitcode"
 	"writ/test/helpers/virtual"
@@ -118,9 +118,9 @@ func TestForcedRecoveryInterruptsTheJobsThatItMayHaveCut(t *testing.T) {
 		const job = `entities send --kind account --prefix a --command Deposit --data {"amount_minor":5,"currency":"EUR"} --name`
 		changeAllShards("before")
 		old.try(job, "early").says(t, 0)
-		pause.For(t.Context(), time.Second)
+		syncutil.Sleep(t.Context(), time.Second)
 		changeAllShards("between")
-		pause.For(t.Context(), time.Second)
+		syncutil.Sleep(t.Context(), time.Second)
 		old.try(job, "late").says(t, 0)
 		old.Kill("n1")
 
@@ -159,7 +159,7 @@ func TestResumeCanHoldOverdueTimers(t *testing.T) {
 		dir, _ := restoreBackup(t, archive)
 		r := operate(t, 1, kinds, on(dir))
 		r.writ("cluster", "resume", "--hold-timers").says(t, 0, "TIMERS ARE HELD")
-		pause.For(t.Context(), time.Minute)
+		syncutil.Sleep(t.Context(), time.Minute)
 		if got := entitytest.Call(t, r.Client(), act, "paid", &testingv1.Act{What: "paid"}).GetText(); got != "placed paid " {
 			t.Errorf("the paid order: %s", got)
 		}

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"writ/actors/account"
-	"writ/base/wait"
+	"writ/base/testutil"
 )
 
 func TestInterruptedExportLeavesNoFiles(t *testing.T) {
@@ -60,7 +60,7 @@ func TestInterruptedExportLeavesNoFiles(t *testing.T) {
 		} else {
 			noError(t, export.Process.Signal(ending))
 		}
-		wait.Until(t, "the files are removed after "+ending.String(), func() bool {
+		testutil.WaitUntil(t, "the files are removed after "+ending.String(), func() bool {
 			left, err := os.ReadDir(scratch)
 			return err == nil && len(left) == 0
 		})

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/base/shell"
+	"writ/base/textutil"
 	"writ/internal/tools/credentials"
 	"writ/internal/tools/exitcode"
 )
@@ -82,7 +82,7 @@ func (c *securityInitCommand) printSummary(w io.Writer, plan *credentials.Plan, 
 	if len(nodes[0].Addresses) > 0 {
 		host = nodes[0].Addresses[0]
 	}
-	fmt.Fprint(w, shell.Native().SetVariables(
+	fmt.Fprint(w, textutil.NativeShell().SetVariables(
 		"WRIT_ADDR", net.JoinHostPort(host, "7400"),
 		"WRIT_CA", filepath.Join(c.Dir, credentials.CACert),
 		"WRIT_TOKEN_FILE", filepath.Join(c.Dir, credentials.TokenFile("operator"))))

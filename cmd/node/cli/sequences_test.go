@@ -25,7 +25,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/worker"
 	"writ/base/entityext"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
 	"writ/test/helpers/virtual"
@@ -254,7 +254,7 @@ func (s *sequence) start(b *draftBuild) bool {
 	s.client, err = client.New(client.Config{Addresses: []string{s.node.Addresses().GRPC}})
 	noError(s.t, err)
 	refuses := func() bool { return strings.Contains(s.node.Readiness().Reasons["kinds"], "misread") }
-	wait.Until(s.t, "the node to serve or refuse", func() bool { return refuses() || s.node.Readiness().Ready })
+	testutil.WaitUntil(s.t, "the node to serve or refuse", func() bool { return refuses() || s.node.Readiness().Ready })
 	if refuses() {
 		return false
 	}
@@ -479,7 +479,7 @@ func (s *sequence) run(steps int) {
 		}
 	}
 	s.use("last")
-	wait.Until(s.t, "all timers to fire", func() bool {
+	testutil.WaitUntil(s.t, "all timers to fire", func() bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		return s.t.Failed() || !slices.ContainsFunc(slices.Collect(maps.Keys(s.entities)), func(id string) bool { return !s.fired[id] })

@@ -14,9 +14,9 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"writ/base/configfile"
 	"writ/base/heap"
 	"writ/base/system"
+	"writ/base/textutil"
 	"writ/cmd/node/node"
 )
 
@@ -116,7 +116,7 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 	}
 	limits := node.DefaultLimits()
 	if c.Limits != "" {
-		text, err := configfile.Read(c.Limits)
+		text, err := textutil.ReadFile(c.Limits)
 		if err != nil {
 			return err
 		}

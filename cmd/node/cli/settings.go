@@ -14,8 +14,8 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"writ/base/bearer"
-	"writ/base/configfile"
+	"writ/base/credential"
+	"writ/base/textutil"
 	"writ/cmd/node/node"
 )
 
@@ -24,7 +24,7 @@ import (
 
 // readSettings unsets Writ's and OpenTelemetry's environment variables if they are empty, and loads secrets
 // from their files. It runs before the flags are parsed. It returns the source that follows WRIT_TOKEN_FILE, or nil.
-func readSettings(warnings io.Writer) (tokens *bearer.Source, _ error) {
+func readSettings(warnings io.Writer) (tokens *credential.Token, _ error) {
 	for _, variable := range os.Environ() {
 		name, value, _ := strings.Cut(variable, "=")
 		if value == "" && (strings.HasPrefix(name, "WRIT_") || strings.HasPrefix(name, "OTEL_")) {
@@ -40,9 +40,9 @@ func readSettings(warnings io.Writer) (tokens *bearer.Source, _ error) {
 			return "", err
 		}
 		if strings.ContainsRune(token, 0) { // no variable can hold it
-			return bearer.Clean(path, token)
+			return credential.CleanToken(path, token)
 		}
-		tokens, err = bearer.Follow(path, token, slog.New(slog.NewTextHandler(warnings, nil)))
+		tokens, err = credential.FollowToken(path, token, slog.New(slog.NewTextHandler(warnings, nil)))
 		return token, err
 	})
 	if err != nil {
@@ -72,7 +72,7 @@ func loadSecret(name string, read func(path string) (string, error)) error {
 }
 
 func readSecret(path string) (string, error) {
-	text, err := configfile.Read(path)
+	text, err := textutil.ReadFile(path)
 	value := strings.TrimSpace(string(text))
 	if err == nil && value == "" {
 		err = fmt.Errorf("%s is empty", path)
@@ -82,7 +82,7 @@ func readSecret(path string) (string, error) {
 
 // tokenFollower is a subcommand that uses the later contents of WRIT_TOKEN_FILE.
 type tokenFollower interface {
-	followToken(*bearer.Source)
+	followToken(*credential.Token)
 }
 
 // checkKeyFile refuses a gossip key file that is missing or empty, or that is given together with a key.

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"writ/actors/client"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 )
 
 // fullName finds the full name of a command or query from its short name, even if this binary does not know
@@ -16,6 +16,6 @@ func fullName(name string, refusal error) (full string, ok bool) {
 	if !ok || e.Reason != client.ReasonInvalid || strings.Contains(name, ".") {
 		return "", false
 	}
-	full = e.Details[grpcerr.FullNameDetail]
+	full = e.Details[rpc.FullNameDetail]
 	return full, full != ""
 }

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/connectors"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -49,7 +49,7 @@ func printSink(ctx context.Context, admin nodev1.AdminServiceClient, out io.Writ
 func awaitCalls(ctx context.Context, admin nodev1.AdminServiceClient, out io.Writer, name string) {
 	ctx, cancel := context.WithTimeout(ctx, connectors.DefaultTimeout+5*time.Second)
 	defer cancel()
-	for first := true; first || pause.For(ctx, 200*time.Millisecond); first = false {
+	for first := true; first || syncutil.Sleep(ctx, 200*time.Millisecond); first = false {
 		list, err := adminclient.Definitions(ctx, admin, nodev1.Definition_SINK, name, false)
 		if err != nil || len(list) == 0 {
 			break

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"writ/actors/apps/definitions"
-	"writ/base/configfile"
 	"writ/base/socket"
+	"writ/base/textutil"
 	"writ/internal/services/source"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -45,7 +45,7 @@ func (c *sourceSendCommand) change(ctx context.Context, std streams, admin nodev
 		return nil, usage("the name is empty")
 	}
 	if path, ok := strings.CutPrefix(c.Data, "@"); ok {
-		body, err := configfile.Read(path)
+		body, err := textutil.ReadFile(path)
 		if err != nil {
 			return nil, usage("--data: %w", err)
 		}

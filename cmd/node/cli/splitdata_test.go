@@ -23,7 +23,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/entitytest"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/node"
 	"writ/internal/services/backup"
 	"writ/internal/services/backup/restore"
@@ -151,7 +151,7 @@ func nextPoint(t *testing.T, archive *backup.Archive) time.Time {
 	t.Helper()
 	at := time.Now()
 	for range 2 {
-		at = wait.For(t, func(ctx context.Context) (time.Time, error) {
+		at = testutil.WaitFor(t, func(ctx context.Context) (time.Time, error) {
 			l, err := archive.List(ctx)
 			if err == nil && len(l.Backups) > 0 {
 				if log := l.Backups[len(l.Backups)-1].Log; len(log) > 0 && log[len(log)-1].To.After(at) {
@@ -275,7 +275,7 @@ func testRecoveryAcrossASplit(t *testing.T) {
 	c.Restart("n1")
 	c.writ("cluster", "split", "0")
 	c.depositRound()
-	wait.Until(t, "the parent is dropped", func() bool {
+	testutil.WaitUntil(t, "the parent is dropped", func() bool {
 		files, _ := filepath.Glob(filepath.Join(after, "shards", "*.db"))
 		return len(files) == 3
 	})
@@ -331,7 +331,7 @@ func testBackupsReleaseParents(t *testing.T) {
 		c.writ("cluster", "split", shard)
 		ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second) // a hold expires after a minute
 		defer cancel()
-		noError(t, wait.Poll(ctx, "the removal of shard "+shard, func(context.Context) error {
+		noError(t, testutil.Poll(ctx, "the removal of shard "+shard, func(context.Context) error {
 			if found, _ := filepath.Glob(filepath.Join(dir, "shards", "*.db")); len(found) != files {
 				return fmt.Errorf("the files are %v", found)
 			}
@@ -382,12 +382,12 @@ func testSealedParentThatOutlivesItsNode(t *testing.T) {
 	// Once the other backup has released it, the parent's log is gone. Archiving must then report a gap and
 	// make a new backup.
 	c.Restart("n1")
-	wait.Until(t, "the parent to be deleted", func() bool {
+	testutil.WaitUntil(t, "the parent to be deleted", func() bool {
 		_, err := c.backupOptions(func(any) {}).Cluster.KeepLog(t.Context(), &nodev1.KeepLogRequest{Holder: "another backup"})
 		files, _ := filepath.Glob(filepath.Join(dir, "shards", "*.db"))
 		return err == nil && len(files) == 3
 	})
-	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
+	ctx, cancel := context.WithTimeout(t.Context(), testutil.WaitTimeout)
 	defer cancel()
 	var gap atomic.Bool
 	var made *backup.Cut
@@ -465,7 +465,7 @@ func testChangeStreamWhileShardsSplit(t *testing.T) {
 	}
 	c.expectRounds(everyAccount(3))
 	want := c.balances()
-	wait.Until(t, "the stream has the last balances", func() bool {
+	testutil.WaitUntil(t, "the stream has the last balances", func() bool {
 		mu.Lock()
 		defer mu.Unlock()
 		return maps.Equal(streamed, want)

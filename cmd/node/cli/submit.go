@@ -13,7 +13,7 @@ import (
 
 	"writ/actors/client"
 	"writ/base/commandjson"
-	"writ/base/preview"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/bulk"
@@ -56,7 +56,7 @@ func (c *submitCommand) Run(ctx context.Context, std streams, cluster *adminclie
 	}
 	c.Check = c.Check || c.DryRun
 	if c.Check {
-		ctx = preview.Begin(ctx)
+		ctx = rpc.BeginPreview(ctx)
 	}
 	if c.Data != nil {
 		if c.JSON.body != "" || c.File != "" && !c.CSV || strings.TrimSpace(*c.Data) == "" {

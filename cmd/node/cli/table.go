@@ -10,8 +10,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"writ/base/plural"
-	"writ/base/userjson"
+	"writ/base/textutil"
 	"writ/internal/tools/adminclient"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -29,7 +28,7 @@ func row(table io.Writer, cells ...any) error {
 	return err
 }
 
-func oneLine(text string) string { return userjson.OneLine(text) }
+func oneLine(text string) string { return textutil.OneLine(text) }
 
 func shellWord(text string) string { return adminclient.ShellWord(text) }
 
@@ -59,6 +58,6 @@ func printLine(out io.Writer, m proto.Message) error {
 	return err
 }
 
-func count[N plural.Integer](n N, noun string) string { return plural.Count(n, noun) }
+func count[N textutil.Integer](n N, noun string) string { return textutil.Count(n, noun) }
 
-func number(n uint64, one, many string) string { return plural.Of(n, one, many) }
+func number(n uint64, one, many string) string { return textutil.Plural(n, one, many) }

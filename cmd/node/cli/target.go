@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"writ/actors/client"
-	"writ/base/bearer"
+	"writ/base/credential"
 	"writ/internal/api/auth"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/export"
@@ -26,12 +26,12 @@ type target struct {
 	Insecure bool     `env:"WRIT_INSECURE" help:"Send the token beyond loopback without TLS."`
 	tlsFlags `embed:""`
 
-	renewals *bearer.Source // nil unless Token is from a file
+	renewals *credential.Token // nil unless Token is from a file
 	cluster  *adminclient.Cluster
 }
 
 // followToken implements [tokenFollower]. The flag --token overrides the file.
-func (t *target) followToken(file *bearer.Source) {
+func (t *target) followToken(file *credential.Token) {
 	if t.Token == os.Getenv("WRIT_TOKEN") {
 		t.renewals = file
 	}
@@ -56,7 +56,7 @@ func (t *target) ProvideCluster(std streams) (*adminclient.Cluster, error) {
 			return nil, err
 		}
 		if t.Token != "" {
-			if _, err := bearer.Clean("--token (WRIT_TOKEN, WRIT_TOKEN_FILE)", t.Token); err != nil {
+			if _, err := credential.CleanToken("--token (WRIT_TOKEN, WRIT_TOKEN_FILE)", t.Token); err != nil {
 				return nil, err
 			}
 		}

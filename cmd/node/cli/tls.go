@@ -6,7 +6,7 @@ import (
 	"io"
 	"log/slog"
 
-	"writ/base/tlsfiles"
+	"writ/base/credential"
 )
 
 // certFlags configure a node's TLS.
@@ -34,8 +34,8 @@ func (f tlsFlags) followTLS(warnings io.Writer) (func() *tls.Config, error) {
 	if f.CertKey != "" && f.Cert == "" {
 		return nil, usage("--cert-key needs --cert, the certificate that it belongs to")
 	}
-	get, err := tlsfiles.Follow(f.CA, f.Cert, f.CertKey, slog.New(slog.NewTextHandler(warnings, nil)))
-	if errors.Is(err, tlsfiles.ErrNoCertificate) {
+	get, err := credential.FollowTLS(f.CA, f.Cert, f.CertKey, slog.New(slog.NewTextHandler(warnings, nil)))
+	if errors.Is(err, credential.ErrNoCertificate) {
 		return nil, usage("--ca: %w", err)
 	}
 	return get, err

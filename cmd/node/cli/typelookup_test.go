@@ -11,8 +11,7 @@ import (
 	"google.golang.org/grpc/reflection"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
-	"writ/base/header"
+	"writ/base/rpc"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/exitcode"
 )
@@ -24,8 +23,8 @@ func reflectingServer(t *testing.T, starting bool) (addr string) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	noError(t, err)
 	server := grpc.NewServer(grpc.StreamInterceptor(func(service any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
-		if starting && len(metadata.ValueFromIncomingContext(stream.Context(), header.Kind)) > 0 {
-			return grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "this node has just started"))
+		if starting && len(metadata.ValueFromIncomingContext(stream.Context(), rpc.KindHeader)) > 0 {
+			return rpc.ToStatus(entity.Errorf(entity.NotExecuted, "this node has just started"))
 		}
 		return handle(service, stream)
 	}))

@@ -15,7 +15,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
 	"writ/internal/tools/adminclient"
@@ -257,7 +257,7 @@ func compared(ctx context.Context, admin nodev1.AdminServiceClient, shard uint32
 
 func eventually[T any](t *testing.T, try func(context.Context) (T, error)) T {
 	t.Helper()
-	return wait.For(t, try)
+	return testutil.WaitFor(t, try)
 }
 
 func eur(amount int64) *accountv1.Deposit {

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -32,7 +32,7 @@ func (c *testCluster) guarantee(ctx context.Context, name string) (*writv1.Guara
 func soon(t *testing.T, what string, took time.Duration) {
 	t.Helper()
 	limit := time.Minute
-	if wait.Timed() {
+	if testutil.Timed() {
 		limit = 15 * time.Second
 	}
 	if took > limit {

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/internal/testnode"
 	"writ/test/helpers/virtual"
 )
@@ -24,7 +24,7 @@ func testLastCopyDoesNotLookEmpty(t *testing.T) {
 		c.nodes[name] = testnode.Start(t, c.config(name))
 		c.join = append(c.join, c.nodes[name].Addresses().Gossip)
 	}
-	wait.Until(t, "n1 to name the nodes without data, and those to name their cluster", func() bool {
+	testutil.WaitUntil(t, "n1 to name the nodes without data, and those to name their cluster", func() bool {
 		return strings.Contains(c.nodes["n1"].Readiness().Reasons["data"], "without their data: n2, n3") &&
 			strings.HasPrefix(c.nodes["n2"].Readiness().Reasons["formation"], "joining cluster") &&
 			strings.HasPrefix(c.nodes["n3"].Readiness().Reasons["formation"], "joining cluster")

@@ -11,8 +11,8 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/base/apilimits"
-	"writ/base/userjson"
+	"writ/base/rpc"
+	"writ/base/textutil"
 )
 
 // Limits holds all configurable limits of a node, which docs/reference/limits.md lists. All nodes of a
@@ -21,7 +21,7 @@ type Limits struct {
 	// Entities limits the messages to entities, and what their handlers may produce.
 	Entities actors.Limits `json:"entities"`
 	// Gateway limits what a node accepts from clients and from other nodes.
-	Gateway apilimits.Limits `json:"gateway"`
+	Gateway rpc.Limits `json:"gateway"`
 	// Store limits each shard's store.
 	Store StoreLimits `json:"store"`
 }
@@ -35,7 +35,7 @@ type StoreLimits struct {
 
 // DefaultLimits returns the limits that a node has by default.
 func DefaultLimits() Limits {
-	return Limits{Entities: actors.DefaultLimits(), Gateway: apilimits.DefaultLimits(), Store: StoreLimits{Unflushed: 128 << 20}}
+	return Limits{Entities: actors.DefaultLimits(), Gateway: rpc.DefaultLimits(), Store: StoreLimits{Unflushed: 128 << 20}}
 }
 
 // maxUnflushed returns the amount of unflushed data, in bytes, above which a replica fails. Commands are
@@ -51,15 +51,15 @@ func (l Limits) maxUnflushed() int64 {
 const minUnflushedLimit = 256 << 20
 
 // names returns the limits on names and keys that the gateway enforces.
-func (l Limits) names() apilimits.NameLimits {
-	return apilimits.NameLimits{Name: l.Entities.Name, Key: l.Entities.Key}
+func (l Limits) names() rpc.NameLimits {
+	return rpc.NameLimits{Name: l.Entities.Name, Key: l.Entities.Key}
 }
 
 // ParseLimits parses limits from JSON, with the names in docs/reference/limits.md. Omitted limits keep their
 // defaults.
 func ParseLimits(text []byte) (Limits, error) {
 	l := DefaultLimits()
-	text, err := userjson.Object(text)
+	text, err := textutil.JSONObject(text)
 	if err != nil {
 		return l, fmt.Errorf("limits: %w", err)
 	}

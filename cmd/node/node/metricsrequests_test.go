@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"writ/actors/client"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/node"
 	"writ/test/helpers/virtual"
 )
@@ -16,7 +16,7 @@ func testRequestMetrics(t *testing.T) {
 	c := newCluster(t, 1, func(cfg *node.Config) { cfg.Web.API = "on" })
 	for _, unary := range []bool{false, true} {
 		// An attempt that times out could be counted in addition to its retry.
-		cl, err := client.New(client.Config{Addresses: c.addresses(), Unary: unary, AttemptTimeout: wait.Timeout})
+		cl, err := client.New(client.Config{Addresses: c.addresses(), Unary: unary, AttemptTimeout: testutil.WaitTimeout})
 		noError(t, err)
 		t.Cleanup(func() { _ = cl.Close() })
 		for _, amount := range []int64{1, 1, 1, 2} {

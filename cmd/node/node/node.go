@@ -17,11 +17,10 @@ import (
 	"writ/actors/apps/journal"
 	"writ/actors/apps/remote"
 	"writ/actors/sink"
-	"writ/base/caps"
-	"writ/base/codefailure"
 	"writ/base/disk"
 	"writ/base/format"
 	"writ/base/heap"
+	"writ/base/observe"
 	"writ/base/socket"
 	"writ/base/system"
 	"writ/base/task"
@@ -59,7 +58,7 @@ type Node struct {
 	listeners listeners
 	pool      *route.Pool
 	peers     *route.Peers
-	failures  *codefailure.Log
+	failures  *observe.FailureLog
 	router    *route.Router
 	server    *gateway.Server
 	entities  *gateway.EntityService
@@ -118,7 +117,7 @@ func Start(starting context.Context, cfg Config) (*Node, error) {
 		return nil, fmt.Errorf("kinds: %w", err)
 	}
 	n := &Node{cfg: cfg, log: cfg.Logger, metrics: telemetry.NewMetrics(), secrets: definitions.Secrets(cfg.Secrets), failed: make(chan error, 1)}
-	n.failures = codefailure.NewLog(cfg.ID, func() time.Time { return n.local.Clocks.ClusterTime() })
+	n.failures = observe.NewFailureLog(cfg.ID, func() time.Time { return n.local.Clocks.ClusterTime() })
 	n.workers = n.newWorkers()
 	n.local = &localnode.Node{
 		ID: cfg.ID, Dir: cfg.Dir, Registry: registry, Log: cfg.Logger, Window: cfg.Window,
@@ -126,8 +125,8 @@ func Start(starting context.Context, cfg Config) (*Node, error) {
 		Memory: heap.NewBudget(cfg.Caps.Memory, cfg.Logger), Clocks: cfg.watchClock(), Tasks: task.NewRunner(cfg.Logger),
 	}
 	n.local.Slowness.KeepLeaderships = cfg.KeepLeadingWhenSlow
-	n.local.MemoryCap = &caps.Cap{Name: "memory-max-mb", Max: cfg.Caps.Memory, Measure: n.local.MeasureMemory}
-	n.local.DiskCap = &caps.Cap{Name: "disk-max-mb", Max: cfg.Caps.Disk, Measure: n.local.StoredBytes}
+	n.local.MemoryCap = &system.Cap{Name: "memory-max-mb", Max: cfg.Caps.Memory, Measure: n.local.MeasureMemory}
+	n.local.DiskCap = &system.Cap{Name: "disk-max-mb", Max: cfg.Caps.Disk, Measure: n.local.StoredBytes}
 	n.admin, n.metaChanged = adminserver.New(n.local), make(chan struct{}, 1)
 	n.healthDue, n.routesDue = time.NewTimer(0), make(chan struct{}, 1)
 	if err := n.open(starting); err != nil {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"writ/base/appmetrics"
+	"writ/base/observe"
 	"writ/internal/node/telemetry"
 	"writ/internal/tools/mirror"
 	nodev1 "writ/proto/writ/node/v1"
@@ -63,7 +63,7 @@ func allMetrics(t *testing.T) map[string]metric {
 	addGathered(t, registry, metrics)
 	used := telemetry.NewMetrics() // the application's histograms have no series until they are used
 	for metric := range nodev1.Series_Metric_name {
-		used.Application.Series(appmetrics.Key{Metric: nodev1.Series_Metric(metric)})
+		used.Application.Series(observe.Key{Metric: nodev1.Series_Metric(metric)})
 	}
 	used.Registry.MustRegister(n.TenantLoad())
 	addGathered(t, used.Registry, metrics)

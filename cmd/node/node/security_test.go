@@ -23,7 +23,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/client"
-	"writ/base/header"
+	"writ/base/rpc"
 	"writ/cmd/node/node"
 	"writ/internal/api/auth"
 	accountv1 "writ/proto/writ/account/v1"
@@ -73,7 +73,7 @@ func (g guarded) conn(t *testing.T, name string) *grpc.ClientConn {
 func (guarded) as(ctx context.Context, caller string) context.Context {
 	token, tenant, named := strings.Cut(caller, "@")
 	if named {
-		ctx = metadata.AppendToOutgoingContext(ctx, header.Tenant, tenant)
+		ctx = metadata.AppendToOutgoingContext(ctx, rpc.TenantHeader, tenant)
 	}
 	return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token)
 }
@@ -217,7 +217,7 @@ func testGuardedAuditLog(t *testing.T, g guarded) {
 		want = append(want, name+" on-call 127.0.0.1 PauseDestination [resume=true] OK 1")
 	}
 	admin := nodev1.NewAdminServiceClient(g.conn(t, "n1"))
-	passedOn := metadata.AppendToOutgoingContext(t.Context(), header.Hop, "n2", header.From, "elsewhere:1") // only nodes may say so
+	passedOn := metadata.AppendToOutgoingContext(t.Context(), rpc.HopHeader, "n2", rpc.FromHeader, "elsewhere:1") // only nodes may say so
 	_, _ = admin.Upgrade(g.as(passedOn, "shop"), &nodev1.UpgradeRequest{})
 	_, _ = admin.Upgrade(t.Context(), &nodev1.UpgradeRequest{})
 	_, _ = admin.MoveShard(g.as(t.Context(), "admin"), &nodev1.MoveShardRequest{To: "n9"})

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"writ/actors/client"
-	"writ/base/pause"
 	"writ/base/problem"
 	"writ/base/socket"
+	"writ/base/syncutil"
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -53,7 +53,7 @@ func repeat(t *testing.T, interval time.Duration, f func(i int)) {
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
 	running.Go(func() {
-		for i := 0; pause.For(t.Context(), interval); i++ {
+		for i := 0; syncutil.Sleep(t.Context(), interval); i++ {
 			f(i)
 		}
 	})

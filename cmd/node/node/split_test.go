@@ -17,7 +17,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -139,7 +139,7 @@ func testSplitWaitsForSinkCalls(t *testing.T) {
 	}
 	c.splitTo(4)
 	meta := c.awaitShards(4)
-	wait.Until(t, "all calls", func() bool { return taken.Load() == accounts*deposits || t.Failed() })
+	testutil.WaitUntil(t, "all calls", func() bool { return taken.Load() == accounts*deposits || t.Failed() })
 	c.auditSplit(meta)
 }
 
@@ -154,7 +154,7 @@ func testShardsSplitForANewNode(t *testing.T) {
 	c.names = append(c.names, "n4")
 	c.restart("n4")
 	c.awaitShards(4)
-	wait.Until(t, "three replicas on n4", func() bool {
+	testutil.WaitUntil(t, "three replicas on n4", func() bool {
 		files, _ := filepath.Glob(filepath.Join(c.dir, "n4", "shards", "*"))
 		return len(files) == 3
 	})

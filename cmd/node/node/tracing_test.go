@@ -18,7 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"writ/base/socket"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/node"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
@@ -469,5 +469,5 @@ func testCollectorAway(t *testing.T) {
 	}
 	began := time.Now()
 	c.stop()
-	wait.AtMost(t, "the stop", time.Since(began), 9*time.Second) // what "writ serve" allows
+	testutil.AtMost(t, "the stop", time.Since(began), 9*time.Second) // what "writ serve" allows
 }

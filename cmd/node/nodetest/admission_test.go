@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/internal/tools/suite"
+	"writ/base/testutil"
 	"writ/test/helpers/virtual"
 )
 
@@ -84,7 +84,7 @@ func TestHealthyLoadsAreNotRefused(t *testing.T) {
 	if seed, err := strconv.ParseUint(os.Getenv("SEED"), 10, 64); err == nil {
 		seeds = []uint64{seed}
 	} else if os.Getenv("WRIT_LONG") != "" {
-		seeds = suite.InTurn(t, suite.Seeds(200))
+		seeds = testutil.InTurn(t, testutil.Seeds(200))
 	}
 	for _, seed := range seeds {
 		virtual.Run(t, fmt.Sprint("seed", seed), func(t *testing.T) { offerHealthyLoad(t, rand.New(rand.NewPCG(seed, 0))) })

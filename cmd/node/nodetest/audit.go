@@ -9,7 +9,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/protoref"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -120,7 +120,7 @@ func (c *Cluster) eventually(token string, try func(context.Context, nodev1.Admi
 	cluster := adminclient.NewCluster(adminclient.Config{Addresses: []string{c.Addresses(running[0]).GRPC}, TLS: c.credentials.TLS, Token: token})
 	defer cluster.Close()
 	admin := cluster.Admin()
-	wait.For(c.tb, func(ctx context.Context) (struct{}, error) {
+	testutil.WaitFor(c.tb, func(ctx context.Context) (struct{}, error) {
 		c.tb.Helper()
 		return struct{}{}, try(ctx, admin)
 	})

@@ -15,7 +15,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/entitytest"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/node"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/explain"
@@ -87,7 +87,7 @@ func testPendingKeyAcrossAFailover(t *testing.T) {
 	// see repeats that until the responses have all the texts: a leader may be missing at first.
 	see := func(method, path, key, body string, texts ...string) {
 		t.Helper()
-		wait.For(t, func(ctx context.Context) (string, error) {
+		testutil.WaitFor(t, func(ctx context.Context) (string, error) {
 			got, err := all(ctx, method, path, key, body)
 			for _, text := range texts {
 				if err == nil && !strings.Contains(got, text) {
@@ -118,7 +118,7 @@ func testPendingKeyAcrossAFailover(t *testing.T) {
 	see("GET", "/metrics", "", "", "writ_replies_pending 1\n", `writ_replies_completed_total{by="deadline"} 1`)
 	awaitIdle := func(want int) {
 		t.Helper()
-		wait.For(t, func(ctx context.Context) (string, error) {
+		testutil.WaitFor(t, func(ctx context.Context) (string, error) {
 			text, err := all(ctx, "GET", "/metrics", "", "")
 			if idle := strings.Count(text, "writ_idempotency_oldest_pending_age_seconds 0\n"); err == nil && idle != want {
 				err = fmt.Errorf("%d nodes have no pending key, want %d", idle, want)
@@ -131,7 +131,7 @@ func testPendingKeyAcrossAFailover(t *testing.T) {
 	defer cluster.Close()
 	for key, want := range map[string]string{"k": "The reply is pending until", "short": "do not send it with a new key", "": `with key "k" is pending`} {
 		about := &recordv1.EventId{Source: &recordv1.Ref{Tenant: secured.Tenant, Kind: "gate", Id: "g"}}
-		text := wait.For(t, func(ctx context.Context) (string, error) {
+		text := testutil.WaitFor(t, func(ctx context.Context) (string, error) {
 			var out strings.Builder
 			found, err := explain.Gather(ctx, nodev1.NewAdminServiceClient(cluster.Conn(adminclient.HasShards)), explain.Question{About: about, Key: key})
 			if err == nil {

@@ -20,10 +20,10 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/worker"
-	"writ/base/pause"
+	"writ/base/syncutil"
+	"writ/base/testutil"
 	"writ/cmd/node/cli"
 	"writ/cmd/node/node"
-	"writ/internal/tools/suite"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 	v1 "writ/test/proto/writ/testing/v1"
@@ -186,7 +186,7 @@ func (m *market) keepBuying(interval time.Duration) (end func() []string) {
 	var buying sync.WaitGroup
 	var accepted []string
 	buying.Go(func() {
-		for n := 0; pause.For(ctx, interval); n++ {
+		for n := 0; syncutil.Sleep(ctx, interval); n++ {
 			buying.Go(func() {
 				if id := fmt.Sprint("quick", n); m.tryBuy(id, "50ms") == nil {
 					m.mu.Lock()
@@ -248,11 +248,11 @@ func (m *market) want(id, reply string, runs int) {
 // TestRandomStopsLoseNoCall stops nodes and workers in random order, while calls keep arriving. Every fourth case
 // does so during a split. SEED repeats one case.
 func TestRandomStopsLoseNoCall(t *testing.T) {
-	seeds := suite.Seeds(4)
+	seeds := testutil.Seeds(4)
 	if seed, err := strconv.ParseUint(os.Getenv("SEED"), 10, 64); err == nil {
 		seeds = []uint64{seed}
 	} else if os.Getenv("WRIT_LONG") != "" {
-		seeds = suite.InTurn(t, suite.Seeds(280))
+		seeds = testutil.InTurn(t, testutil.Seeds(280))
 	}
 	for _, seed := range seeds {
 		virtual.Run(t, fmt.Sprint("seed", seed), func(t *testing.T) { stopAtRandom(t, rand.New(rand.NewPCG(seed, 0)), seed%4 == 0) })

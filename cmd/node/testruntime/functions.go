@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"writ/actors/apps/manifest"
-	"writ/actors/apps/sinkfunc"
 	"writ/actors/worker"
 	"writ/base/workerproto"
 )
@@ -24,8 +23,8 @@ func (s *session) functions(t *testing.T, simulated bool, matches func(manifest.
 	for _, kind := range s.app.Manifest.GetKinds() {
 		for _, sink := range kind.GetSinks() {
 			if id := (manifest.Function{Kind: kind.GetName(), Sink: sink.GetName(), Request: sink.GetRequest()}); matches(id) {
-				spec := sinkfunc.Spec{ID: id, Reply: s.app.Message(sink.GetReply()), Run: run, Simulated: simulated}
-				list = append(list, worker.SinkFunction(sinkfunc.New(spec)))
+				spec := manifest.SinkSpec{ID: id, Reply: s.app.Message(sink.GetReply()), Run: run, Simulated: simulated}
+				list = append(list, worker.SinkFunction(manifest.NewSinkFunction(spec)))
 			}
 		}
 	}

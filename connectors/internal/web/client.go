@@ -16,12 +16,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"writ/base/credential"
 	"writ/base/entityext"
-	"writ/base/plaintext"
 	"writ/base/socket"
 	"writ/connectors"
-	"writ/connectors/internal/oauth"
-	"writ/connectors/internal/retryafter"
 )
 
 // A request that crosses the server's close is in doubt, so these times are shorter than those of any usual server. A TLS
@@ -69,7 +67,7 @@ func (c *Client) current(secure bool) (*http.Transport, error) {
 
 func (c *Client) newTransport(config *tls.Config, idle time.Duration) *http.Transport {
 	return &http.Transport{
-		Proxy: plaintext.Proxy,
+		Proxy: credential.Proxy,
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 			return socket.Dialer{Timeout: socket.ConnectTimeout}.Dial(ctx, address)
 		},
@@ -102,7 +100,7 @@ func (c *Client) Close() {
 type Request struct {
 	*http.Request
 	Secrets []string
-	oauth   *oauth.Client // the source of its token, or nil
+	oauth   *OAuthClient // the source of its token, or nil
 }
 
 // Reply is a response from which the request's secrets have been removed.
@@ -189,7 +187,7 @@ func (r *Reply) Failure(outcome connectors.Outcome) connectors.Result {
 		detail = `redirects are not followed: set "url" to the final address`
 	}
 	result := outcome.Because("%d %s: %s", r.Status, http.StatusText(r.Status), cmp.Or(detail, "no body"))
-	result.RetryAfter = retryafter.Parse(r.Headers["retry-after"], r.Headers["date"])
+	result.RetryAfter = parseRetryAfter(r.Headers["retry-after"], r.Headers["date"])
 	result.Throttled = r.Status == http.StatusTooManyRequests
 	result.LaneOnly = !result.Throttled && r.Status != http.StatusServiceUnavailable
 	return result

@@ -17,8 +17,6 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"writ/connectors"
-	"writ/connectors/internal/expiry"
-	"writ/connectors/internal/oauth"
 )
 
 // Endpoint holds the settings that say where requests go, and with which credentials.
@@ -27,7 +25,7 @@ type Endpoint struct {
 	Bearer  connectors.Secret          `json:"bearer"`
 	Headers map[string]connectors.Text `json:"headers"`
 	Timeout connectors.Duration        `json:"timeout"`
-	OAuth   *oauth.Client              `json:"oauth"`
+	OAuth   *OAuthClient               `json:"oauth"`
 	connectors.Certificates
 	connectors.Plaintext
 
@@ -245,7 +243,7 @@ func extend(u *url.URL, reference string) error {
 // response counts as success. The request omits the URL's path, because some receivers act on every request
 // to that path.
 func (p *Endpoint) Check(ctx context.Context, secrets connectors.Secrets, client *Client) error {
-	expiry.Check(ctx, p.Certificates, secrets)
+	CheckExpiry(ctx, p.Certificates, secrets)
 	r, err := p.Request(ctx, secrets, nil)
 	if err != nil {
 		return err

@@ -20,9 +20,8 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
-	"writ/base/header"
-	"writ/base/userjson"
+	"writ/base/rpc"
+	"writ/base/textutil"
 	"writ/internal/api/oidc"
 )
 
@@ -86,7 +85,7 @@ func (c *Credentials) Use(data []byte) error { return c.use(data, 0) }
 func (c *Credentials) UseFile(data []byte) error { return c.use(data, minTokenLength) }
 
 func (c *Credentials) use(data []byte, minLength int) error {
-	data, err := userjson.Object(data)
+	data, err := textutil.JSONObject(data)
 	if err != nil {
 		return fmt.Errorf("%w; for example: {\"token\": \"tenant\"}", err)
 	}
@@ -198,7 +197,7 @@ func (c *Credentials) Warnings() (warnings []string) {
 	}
 	warn := func(names []string, text string) {
 		if len(names) > 0 {
-			warnings = append(warnings, text+": "+grpcerr.Short(strings.Join(slices.Sorted(slices.Values(names)), ", "), 400))
+			warnings = append(warnings, text+": "+rpc.ShortText(strings.Join(slices.Sorted(slices.Values(names)), ", "), 400))
 		}
 	}
 	warn(expired, "tokens have expired; remove them from the token table")
@@ -253,14 +252,14 @@ func (c *Credentials) Authenticate(ctx context.Context) (Identity, error) {
 	if err != nil {
 		return id, err
 	}
-	named, isNamed, err := tenantIn(ctx, header.Tenant)
+	named, isNamed, err := tenantIn(ctx, rpc.TenantHeader)
 	if err == nil && isNamed {
 		id, err = id.InTenant(named)
 	}
 	if err != nil {
 		return Identity{}, err
 	}
-	expected, _, err := tenantIn(ctx, header.ExpectedTenant)
+	expected, _, err := tenantIn(ctx, rpc.ExpectedTenantHeader)
 	return id, cmp.Or(err, id.Expect(expected))
 }
 
@@ -271,7 +270,7 @@ func tenantIn(ctx context.Context, name string) (tenant string, found bool, err 
 		return "", false, nil
 	}
 	tenant, err = url.PathUnescape(values[0])
-	if err != nil || len(values) > 1 || header.Folded(values[0]) {
+	if err != nil || len(values) > 1 || rpc.IsFolded(values[0]) {
 		return "", true, entity.Errorf(entity.Invalid, "send one %s header, with %%, commas and non-ASCII characters escaped as in a URL", name)
 	}
 	return tenant, true, nil

@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
-	"writ/base/header"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 )
 
@@ -77,7 +77,7 @@ func FuzzCredentials(f *testing.F) {
 		if err != nil {
 			return
 		}
-		id, err := creds.Authenticate(metadata.NewIncomingContext(t.Context(), metadata.Pairs("authorization", "Bearer t", header.Tenant, tenant)))
+		id, err := creds.Authenticate(metadata.NewIncomingContext(t.Context(), metadata.Pairs("authorization", "Bearer t", rpc.TenantHeader, tenant)))
 		if err == nil && (id.Tenant == "" || id.May(auth.Nodes) || id.May(auth.View) && id.Kinds != nil) {
 			t.Errorf("%+v", id)
 		}

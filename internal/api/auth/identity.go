@@ -13,7 +13,7 @@ import (
 	"unicode/utf8"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	"writ/internal/api/oidc"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -101,7 +101,7 @@ func (id Identity) MayKind(kind string) bool {
 // Allow returns DENIED unless the caller has the permission for entities of the given kind in id.Tenant.
 func (id Identity) Allow(permission Permission, kind string) error {
 	if !id.MayKind(kind) {
-		return entity.Errorf(entity.Denied, "the token may not call the kind %q: its \"kinds\" in %s are %s", grpcerr.Short(kind, 64), id.file(), strings.Join(id.Kinds, ", "))
+		return entity.Errorf(entity.Denied, "the token may not call the kind %q: its \"kinds\" in %s are %s", rpc.ShortText(kind, 64), id.file(), strings.Join(id.Kinds, ", "))
 	}
 	return id.require(permission)
 }
@@ -200,9 +200,9 @@ func (id Identity) Expect(tenant string) error {
 	if tenant == "" || tenant == id.Tenant {
 		return nil
 	}
-	tenant = grpcerr.Short(tenant, tenantBytes)
+	tenant = rpc.ShortText(tenant, tenantBytes)
 	err := entity.Errorf(entity.Denied, "the token now acts for the tenant %q, but earlier calls were for %q: continue only with a token of that tenant, and name it", id.Tenant, tenant)
-	err.Details = map[string]string{grpcerr.TenantDetail: id.Tenant, grpcerr.ExpectedTenantDetail: tenant}
+	err.Details = map[string]string{rpc.TenantDetail: id.Tenant, rpc.ExpectedTenantDetail: tenant}
 	return err
 }
 

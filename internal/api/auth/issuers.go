@@ -14,7 +14,7 @@ import (
 	"strconv"
 	"strings"
 
-	"writ/base/userjson"
+	"writ/base/textutil"
 	"writ/internal/api/oidc"
 )
 
@@ -49,7 +49,7 @@ var issuerName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,31}$`)
 // parseIssuers reads the issuers file. Relative paths in it start at dir.
 func parseIssuers(data []byte, dir string) (issuerTable, error) {
 	t := issuerTable{limits: limitTable{}}
-	data, err := userjson.List(data)
+	data, err := textutil.JSONList(data)
 	if err != nil {
 		return t, err
 	}

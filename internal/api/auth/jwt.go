@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/internal/api/oidc"
 )
 
@@ -87,5 +87,5 @@ func (p *pacer) wait(ctx context.Context) bool {
 		p.next = now.Add(delay + time.Second/time.Duration(newTokensPerCPU*runtime.GOMAXPROCS(0)))
 	}
 	p.mu.Unlock()
-	return delay <= 0 || pause.For(ctx, delay)
+	return delay <= 0 || syncutil.Sleep(ctx, delay)
 }

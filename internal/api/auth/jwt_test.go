@@ -21,7 +21,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 
 	"writ/actors/entity"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/internal/api/oidc"
 	idp "writ/test/helpers/issuer"
 	"writ/test/helpers/virtual"
@@ -42,7 +42,7 @@ func trusting(t *testing.T, file string) *Credentials {
 	c, dir := mustParse(t, `{"static.token.with-dots": "shop"}`), t.TempDir()
 	must(t, c.UseIssuers([]byte(file), IssuerOptions{Dir: dir, KeyDir: dir, Logger: slog.New(slog.DiscardHandler)}))
 	t.Cleanup(start(t.Context(), func(ctx context.Context) { c.RefreshKeys(ctx, dir) }))
-	pause.For(t.Context(), time.Second)
+	syncutil.Sleep(t.Context(), time.Second)
 	return c
 }
 
@@ -197,7 +197,7 @@ func TestBadTokens(t *testing.T) {
 				t.Errorf("%s: accepted at first sight", row.what)
 			}
 		}
-		pause.For(t.Context(), oidc.RefreshInterval+time.Second)
+		syncutil.Sleep(t.Context(), oidc.RefreshInterval+time.Second)
 		for _, row := range table {
 			expect(t, c, row.what, row.token, entity.Unauthenticated, row.says)
 		}
@@ -272,7 +272,7 @@ func TestUnknownKeysAreFetchedRarely(t *testing.T) {
 		first := unknown()
 		_, _ = c.Peek(bearing(t.Context(), first)) // its arrival starts a fetch
 		for range 100 {
-			pause.For(t.Context(), 700*time.Millisecond)
+			syncutil.Sleep(t.Context(), 700*time.Millisecond)
 			expect(t, c, "a later one", unknown(), entity.NotExecuted, "not yet fetched")
 		}
 		expect(t, c, "the first", first, entity.Unauthenticated, "does not publish")
@@ -291,7 +291,7 @@ func TestReplacedKeyWithoutIDIsFetched(t *testing.T) {
 		key.ID = ""
 		token := key.Sign(provider.Claims("alice", time.Hour, nil))
 		expect(t, c, "before the fetch", token, entity.Unauthenticated, "signature")
-		pause.For(t.Context(), time.Second)
+		syncutil.Sleep(t.Context(), time.Second)
 		expect(t, c, "after it", token, "", "")
 	})
 }
@@ -303,7 +303,7 @@ func TestCallThatWaitsForItsKeyIsNotCountedAsFailed(t *testing.T) {
 		provider.Rotate()
 		token := provider.Token("alice", time.Hour, nil)
 		_, _ = c.Peek(bearing(t.Context(), token)) // as the gateway does for a new connection
-		pause.For(t.Context(), time.Millisecond)
+		syncutil.Sleep(t.Context(), time.Millisecond)
 		expect(t, c, "token", token, "", "")
 		if issuers, _ := c.Issuers(); issuers[0].Pending != 0 {
 			t.Errorf("%d checks have counted", issuers[0].Pending)
@@ -415,7 +415,7 @@ func TestManyTokensTakeBoundedMemory(t *testing.T) {
 		}
 		grown("good tokens", before, maxAcceptedBytes)
 
-		pause.For(t.Context(), refusalLifetime+2*sweepInterval)
+		syncutil.Sleep(t.Context(), refusalLifetime+2*sweepInterval)
 		synctest.Wait()
 		grown("expired tokens", empty, 2<<20)
 		runtime.KeepAlive(c)

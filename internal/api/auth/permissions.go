@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 	writv1 "writ/proto/writ/v1"
@@ -99,7 +99,7 @@ func (id Identity) AllowMethod(method string, request proto.Message) error {
 		return id.allowDeletion(r.GetTenant())
 	}
 	if r, ok := request.(*nodev1.RepairEntityRequest); ok && r.IfVersion != nil {
-		id.Tenant = grpcerr.Short(r.GetEntity().GetTenant(), tenantBytes)
+		id.Tenant = rpc.ShortText(r.GetEntity().GetTenant(), tenantBytes)
 		if id.Tenant != r.GetEntity().GetTenant() || !id.actsForTenant() {
 			return id.errTenant()
 		}
@@ -115,7 +115,7 @@ func (id Identity) allowDeletion(tenant string) error {
 		return nil
 	}
 	return entity.Errorf(entity.Denied, `the token may not delete entities of the tenant %q: use one with the permission %q and "tenants": ["*"], `+
-		`or one of that tenant with the permissions %[2]q and %q`, grpcerr.Short(tenant, tenantBytes), ManageCluster, Write)
+		`or one of that tenant with the permissions %[2]q and %q`, rpc.ShortText(tenant, tenantBytes), ManageCluster, Write)
 }
 
 // onlyPauses reports whether a request does nothing but pause or resume sinks or sources.

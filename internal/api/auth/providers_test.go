@@ -12,7 +12,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 
 	"writ/actors/entity"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/internal/api/oidc"
 	idp "writ/test/helpers/issuer"
 	"writ/test/helpers/virtual"
@@ -106,7 +106,7 @@ func TestKeyIsNotDroppedForItsCertificate(t *testing.T) {
 		unusable.ID = "new"
 		token := unusable.Sign(provider.Claims("alice", time.Hour, nil))
 		_, _ = c.Peek(bearing(t.Context(), token)) // only a fetch after its arrival makes its key a reason to refuse
-		pause.For(t.Context(), oidc.RefreshInterval+time.Second)
+		syncutil.Sleep(t.Context(), oidc.RefreshInterval+time.Second)
 		expect(t, c, "skipped key", token, entity.Unauthenticated, `skips "new", because it is not a well-formed`)
 	})
 }

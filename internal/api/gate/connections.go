@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"writ/actors/entity"
-	"writ/base/apilimits"
 	"writ/base/fair"
+	"writ/base/rpc"
 	"writ/base/system"
 	"writ/internal/api/auth"
 	nodev1 "writ/proto/writ/node/v1"
@@ -69,7 +69,7 @@ type ConnectionStats struct {
 }
 
 // NewConnections returns a [Connections] that has no connections yet, and enforces the given limits.
-func NewConnections(limits apilimits.Limits, credentials *auth.Credentials) *Connections {
+func NewConnections(limits rpc.Limits, credentials *auth.Credentials) *Connections {
 	return &Connections{
 		max: limits.Connections, maxStreams: int64(limits.ConnectionStreams), spare: min(system.OpenFilesMax()/spareShare, maxSpare),
 		credentials: credentials, tenants: map[string]map[*Conn]bool{},

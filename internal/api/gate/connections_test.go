@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/base/apilimits"
+	"writ/base/rpc"
 )
 
 // wire notes that it was closed.
@@ -37,7 +37,7 @@ func isClosed(c *Conn) bool {
 
 func newConnections(t *testing.T, limit int) (set *Connections, accept func() *Conn) {
 	t.Helper()
-	set = NewConnections(apilimits.Limits{Connections: limit, ConnectionStreams: 16}, mustParse(t, `{"a": "acme", "b": "beta"}`))
+	set = NewConnections(rpc.Limits{Connections: limit, ConnectionStreams: 16}, mustParse(t, `{"a": "acme", "b": "beta"}`))
 	return set, func() *Conn {
 		c, err := set.Listen(dialer{}).Accept()
 		if err != nil {

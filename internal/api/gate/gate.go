@@ -11,9 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/base/apilimits"
-	"writ/base/delay"
 	"writ/base/fair"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -93,7 +92,7 @@ func WaitsForVersion(request proto.Message) bool {
 	return false
 }
 
-func newGate(what string, limits apilimits.Limits, credentials *auth.Credentials) *Gate {
+func newGate(what string, limits rpc.Limits, credentials *auth.Credentials) *Gate {
 	return &Gate{
 		what: what, maxCalls: limits.InFlight, maxBytes: limits.InFlightBytes, limit: "gateway.InFlight", limitValue: limits.InFlight,
 		byteShare: fair.TenantFactor, credentials: credentials, tenants: map[string]*tenantLoad{}, forgetAt: maxIdleTenants,
@@ -101,11 +100,11 @@ func newGate(what string, limits apilimits.Limits, credentials *auth.Credentials
 }
 
 // ForClients returns a gate for the commands and reads of clients.
-func ForClients(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
+func ForClients(limits rpc.Limits, credentials *auth.Credentials) *Gate {
 	return forEntities("client calls", limits, credentials)
 }
 
-func forEntities(what string, limits apilimits.Limits, credentials *auth.Credentials) *Gate {
+func forEntities(what string, limits rpc.Limits, credentials *auth.Credentials) *Gate {
 	a := newGate(what, limits, credentials)
 	a.queue = newQueue(a.errFull(), 1)
 	a.retries = newRetries()
@@ -117,7 +116,7 @@ func forEntities(what string, limits apilimits.Limits, credentials *auth.Credent
 }
 
 // ForNodes returns a gate for the calls and events that other nodes send.
-func ForNodes(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
+func ForNodes(limits rpc.Limits, credentials *auth.Credentials) *Gate {
 	a := forEntities("calls of other nodes", limits, credentials)
 	a.forwarded = true
 	return a
@@ -125,7 +124,7 @@ func ForNodes(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 
 // ForLists returns a gate for calls that search the stored entities, such as lists and counts. These calls
 // activate no entity. The size of their responses counts toward the gate's memory limit.
-func ForLists(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
+func ForLists(limits rpc.Limits, credentials *auth.Credentials) *Gate {
 	a := newGate("lists", limits, credentials)
 	a.queue = newQueue(a.errFull(), listWeight)
 	return a
@@ -134,7 +133,7 @@ func ForLists(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 // ForStreams returns a gate for change streams, which may stay open indefinitely. The gate keeps them from
 // occupying all of a connection's gRPC streams. Otherwise commands could not get through, and the change
 // streams would wait forever for the changes that those commands make.
-func ForStreams(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
+func ForStreams(limits rpc.Limits, credentials *auth.Credentials) *Gate {
 	a := newGate("streams of changes", limits, credentials)
 	a.streams = true
 	if maximum := max(1, limits.ConnectionStreams/4*3); maximum < a.maxCalls {
@@ -189,14 +188,14 @@ type Pass struct {
 
 	gate      *Gate
 	call      Call
-	seniority delay.Seniority
+	seniority fair.Seniority
 	release   func()
 	place     place
 }
 
 // Context returns the context in which to execute the call. It tells the later queues of the call's seniority.
 func (p *Pass) Context(ctx context.Context) context.Context {
-	return delay.WithSeniority(ctx, p.seniority)
+	return fair.WithSeniority(ctx, p.seniority)
 }
 
 // Leave ends the call, whose result is err.
@@ -212,7 +211,7 @@ func (a *Gate) Await(ctx context.Context, ref entity.Ref, request proto.Message)
 	p.seniority = a.retries.seniority(p.call)
 	work := workOf(ctx, ref, p.seniority)
 	if forward, _ := request.(*nodev1.ForwardRequest); forward.GetOutcome() != nil {
-		p.seniority, work.Seniority = delay.Begun, delay.Begun
+		p.seniority, work.Seniority = fair.Begun, fair.Begun
 	}
 	c := chargeOf(ctx, ref.Tenant, ref.Kind, request)
 	if err = a.shed(ref, work); err == nil {
@@ -239,9 +238,9 @@ func (a *Gate) Await(ctx context.Context, ref entity.Ref, request proto.Message)
 	return p, err
 }
 
-func workOf(ctx context.Context, ref entity.Ref, s delay.Seniority) delay.Work {
+func workOf(ctx context.Context, ref entity.Ref, s fair.Seniority) fair.Work {
 	deadline, _ := ctx.Deadline()
-	return delay.Work{Owner: fair.Owner{Tenant: ref.Tenant, Kind: ref.Kind}, Deadline: deadline, Seniority: s}
+	return fair.Work{Owner: fair.Owner{Tenant: ref.Tenant, Kind: ref.Kind}, Deadline: deadline, Seniority: s}
 }
 
 // KeyOf returns the idempotency key of a command, and "" for any other request.
@@ -258,14 +257,14 @@ func KeyOf(request proto.Message) string {
 // Shed returns OVERLOADED if the node has too much work for a call. It reserves nothing, and costs little.
 func (a *Gate) Shed(c Call, deadline time.Time) error {
 	owner := fair.Owner{Tenant: c.Tenant, Kind: c.Kind}
-	err := a.shed(c.Ref, delay.Work{Owner: owner, Deadline: deadline, Seniority: a.retries.seniority(c)})
+	err := a.shed(c.Ref, fair.Work{Owner: owner, Deadline: deadline, Seniority: a.retries.seniority(c)})
 	if err != nil {
 		a.retries.refused(c)
 	}
 	return err
 }
 
-func (a *Gate) shed(ref entity.Ref, work delay.Work) error {
+func (a *Gate) shed(ref entity.Ref, work fair.Work) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	full := a.total.calls >= a.maxCalls

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/base/apilimits"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 )
 
@@ -26,9 +26,9 @@ func TestFairShare(t *testing.T) {
 	t.Parallel()
 	const two = `{"a": "acme", "b": "beta"}`
 	calls := func(c *auth.Credentials) *Gate {
-		return ForClients(apilimits.DefaultLimits(), c)
+		return ForClients(rpc.DefaultLimits(), c)
 	}
-	streams := func(c *auth.Credentials) *Gate { return ForStreams(apilimits.DefaultLimits(), c) }
+	streams := func(c *auth.Credentials) *Gate { return ForStreams(rpc.DefaultLimits(), c) }
 	for name, tt := range map[string]struct {
 		table string
 		of    func(*auth.Credentials) *Gate
@@ -50,7 +50,7 @@ func TestFairShare(t *testing.T) {
 		}
 	}
 	for tenant, c := range map[string]*auth.Credentials{"acme": mustParse(t, `{"a": "acme", "b": "acme"}`), auth.DefaultTenant: auth.OpenCredentials()} {
-		if n, _ := fill(calls(c), charge{tenant: tenant}); n != apilimits.DefaultLimits().InFlight {
+		if n, _ := fill(calls(c), charge{tenant: tenant}); n != rpc.DefaultLimits().InFlight {
 			t.Errorf("the only tenant, %s, got %d places", tenant, n)
 		}
 	}
@@ -60,7 +60,7 @@ func TestTenantLimits(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := mustParse(t, `{"a": {"tenant": "acme", "limits": {"rate": 10, "streams": 2}}, "p": {"tenant": "shop", "tenants": ["*"], "limits": {"in_flight": 5}}}`)
-		calls := ForLists(apilimits.DefaultLimits(), c)
+		calls := ForLists(rpc.DefaultLimits(), c)
 		expect := func(a *Gate, tenant string, want int, wantLimit string) {
 			t.Helper()
 			if n, limit := fill(a, charge{tenant: tenant}); n != want || limit != wantLimit {
@@ -73,7 +73,7 @@ func TestTenantLimits(t *testing.T) {
 		<-time.After(time.Hour)
 		expect(calls, "acme", 10, "tenant.rate")
 		expect(calls, "any other", 5, "tenant.in_flight")
-		expect(ForStreams(apilimits.DefaultLimits(), c), "acme", 2, "tenant.streams")
+		expect(ForStreams(rpc.DefaultLimits(), c), "acme", 2, "tenant.streams")
 		if err := c.Use([]byte(`{"a": {"tenant": "acme", "limits": {"in_flight": 30}}}`)); err != nil {
 			t.Fatal(err)
 		}
@@ -83,7 +83,7 @@ func TestTenantLimits(t *testing.T) {
 
 func TestIdleTenantsAreForgotten(t *testing.T) {
 	t.Parallel()
-	a := ForClients(apilimits.DefaultLimits(), auth.OpenCredentials())
+	a := ForClients(rpc.DefaultLimits(), auth.OpenCredentials())
 	_, _ = a.take(charge{tenant: "busy"})
 	for i := range 5 * maxIdleTenants {
 		leave, err := a.take(charge{tenant: fmt.Sprint(i)})

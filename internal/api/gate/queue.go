@@ -11,9 +11,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"writ/actors/entity"
-	"writ/base/delay"
 	"writ/base/fair"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 )
 
 const (
@@ -25,7 +24,7 @@ const (
 	probeFrom = 16
 	// saturatedTicks is how long a node counts as saturated after calls had to wait for a CPU.
 	saturatedTicks = 30
-	// Once so many callers of a tenant have hung up, each after more than twice delay.Target, its callers
+	// Once so many callers of a tenant have hung up, each after more than twice fair.TargetDelay, its callers
 	// evidently have a timeout that they do not announce.
 	manyHangUps = 32
 )
@@ -41,7 +40,7 @@ type queue struct {
 	mu      sync.Mutex
 	window  window
 	waiting fair.Queue[*waiter]
-	bound   delay.Bound
+	bound   fair.Bound
 	probing bool
 	// latency is the average time for which a call holds its place, and timeout the average time that
 	// callers allow.
@@ -53,7 +52,7 @@ type queue struct {
 
 // waiter is a call in the queue. Its fields are guarded by queue.mu until done is closed.
 type waiter struct {
-	work    delay.Work
+	work    fair.Work
 	queued  time.Time
 	settled bool
 	done    chan struct{}
@@ -72,17 +71,17 @@ type place struct {
 // as in window.
 func newQueue(full *entity.Error, weight int) *queue {
 	late := entity.Errorf(entity.Overloaded, "the node is overloaded: retry later with the same key").
-		With("limit", DelayLimit).With("max", strconv.FormatInt(delay.Target.Milliseconds(), 10))
+		With("limit", DelayLimit).With("max", strconv.FormatInt(fair.TargetDelay.Milliseconds(), 10))
 	return &queue{
-		yield: runtime.Gosched, window: window{size: idleWindow / weight, weight: weight}, timeout: delay.MaxWait, hangUps: map[string]int{},
+		yield: runtime.Gosched, window: window{size: idleWindow / weight, weight: weight}, timeout: fair.MaxWait, hangUps: map[string]int{},
 		tooLate: refusals{model: late}, tooMany: refusals{model: full},
 	}
 }
 
 // ownerOf returns the path by which calls take turns. The entities of a kind are hashed into a few groups,
 // because an owner without a backlog is never refused. Calls that need only an outcome take turns with the kinds.
-func ownerOf(ref entity.Ref, work delay.Work) [3]string {
-	if work.Seniority == delay.Begun {
+func ownerOf(ref entity.Ref, work fair.Work) [3]string {
+	if work.Seniority == fair.Begun {
 		ref.Kind = "outcomes of " + ref.Kind
 	}
 	const groups = "0123456789abcdef"
@@ -92,7 +91,7 @@ func ownerOf(ref entity.Ref, work delay.Work) [3]string {
 
 // shed returns the refusal for a call that would wait too long, or nil. full says that the gate has reached its
 // limit on calls.
-func (q *queue) shed(ref entity.Ref, work delay.Work, full bool) error {
+func (q *queue) shed(ref entity.Ref, work fair.Work, full bool) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if full {
@@ -108,7 +107,7 @@ func (q *queue) shed(ref entity.Ref, work delay.Work, full bool) error {
 	return q.refuse(now, work, &q.tooLate)
 }
 
-func (q *queue) refuse(now time.Time, work delay.Work, with *refusals) error {
+func (q *queue) refuse(now time.Time, work fair.Work, with *refusals) error {
 	q.refused++
 	q.startProbing(now)
 	return with.after(q.bound.Refuse(now, work))
@@ -116,8 +115,8 @@ func (q *queue) refuse(now time.Time, work delay.Work, with *refusals) error {
 
 // enter waits for a place, which the caller must pass to leave. After an error, the call has not been executed.
 // light says that its owner has few calls in progress.
-func (q *queue) enter(ctx context.Context, ref entity.Ref, work delay.Work, light bool) (place, error) {
-	now, timeout := time.Now(), delay.MaxWait
+func (q *queue) enter(ctx context.Context, ref entity.Ref, work fair.Work, light bool) (place, error) {
+	now, timeout := time.Now(), fair.MaxWait
 	deadline, bounded := ctx.Deadline()
 	if bounded {
 		timeout = max(0, min(timeout, deadline.Sub(now)))
@@ -144,7 +143,7 @@ func (q *queue) enter(ctx context.Context, ref entity.Ref, work delay.Work, ligh
 	case <-ctx.Done():
 		q.mu.Lock()
 		if !w.settled {
-			if time.Since(now) > 2*delay.Target && (!bounded || time.Until(deadline) > tick) {
+			if time.Since(now) > 2*fair.TargetDelay && (!bounded || time.Until(deadline) > tick) {
 				q.hangUps[w.work.Owner.Tenant]++
 			}
 			w.settle(place{}, q.refuse(time.Now(), work, &q.tooLate))
@@ -209,7 +208,7 @@ func (q *queue) start(now time.Time) {
 func (q *queue) dropped(now time.Time, w *waiter) bool {
 	// Refuse the backlog before its callers hang up too. They would not learn that their calls were not
 	// executed, and over HTTP/1 each would need a new connection.
-	doomed := q.hangUps[w.work.Owner.Tenant] >= manyHangUps && now.Sub(w.queued) > 2*delay.Target
+	doomed := q.hangUps[w.work.Owner.Tenant] >= manyHangUps && now.Sub(w.queued) > 2*fair.TargetDelay
 	if !w.settled && (doomed || q.bound.Late(now, w.queued, w.work.Deadline)) {
 		w.settle(place{}, q.refuse(now, w.work, &q.tooLate))
 	}
@@ -283,7 +282,7 @@ type QueueStats struct {
 	// Refused counts the calls that were refused because of the node's load.
 	Refused uint64
 	// Overload is the zero value unless the queue is overloaded.
-	Overload delay.Overload
+	Overload fair.Overload
 }
 
 func (q *queue) stats() QueueStats {
@@ -301,14 +300,14 @@ func (q *queue) stats() QueueStats {
 // would be the largest part of a refusal's cost.
 type refusals struct {
 	model   *entity.Error
-	byDelay [delay.MaxRetry/tick + 1]error
+	byDelay [fair.MaxRetry/tick + 1]error
 }
 
 func (r *refusals) after(retry time.Duration) error {
 	cached := &r.byDelay[retry/tick]
 	if *cached == nil {
 		e := *r.model
-		*cached = grpcerr.Prepare(e.Retry(retry.Truncate(tick)))
+		*cached = rpc.PrepareError(e.Retry(retry.Truncate(tick)))
 	}
 	return *cached
 }

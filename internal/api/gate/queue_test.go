@@ -13,8 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/base/apilimits"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	writv1 "writ/proto/writ/v1"
 )
@@ -34,7 +33,7 @@ type machine struct {
 func onMachine(t *testing.T, test func(*machine)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		m := &machine{gate: ForClients(apilimits.DefaultLimits(), auth.OpenCredentials())}
+		m := &machine{gate: ForClients(rpc.DefaultLimits(), auth.OpenCredentials())}
 		m.gate.queue.yield = func() { m.compute(0) }
 		test(m)
 		m.running.Wait()
@@ -236,7 +235,7 @@ func TestRefusalAllocatesNothing(t *testing.T) {
 		ref := entity.Ref{Kind: "order", ID: "a"}
 		m.offer(&callers{ref: ref, timeout: 2 * time.Second}, 3*capacity*10, 10*time.Second)
 		if n := testing.AllocsPerRun(20_000, func() {
-			if grpcerr.ToStatus(m.gate.Shed(Call{Ref: ref}, time.Now())) == nil {
+			if rpc.ToStatus(m.gate.Shed(Call{Ref: ref}, time.Now())) == nil {
 				t.Error("admitted")
 			}
 		}); n > 0 {
@@ -305,7 +304,7 @@ func TestAFullWindowAdmitsLightOwnersAndOutcomes(t *testing.T) {
 
 func TestListsWaitWhileTheCPUsAreBusy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &machine{gate: ForLists(apilimits.DefaultLimits(), auth.OpenCredentials())}
+		m := &machine{gate: ForLists(rpc.DefaultLimits(), auth.OpenCredentials())}
 		m.gate.queue.yield = func() { m.compute(0) }
 		for range 3 * 20 * 20 {
 			m.running.Go(func() {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/base/delay"
+	"writ/base/fair"
 )
 
 // maxRetries is the number of calls in each of the two generations of a [retries].
@@ -28,7 +28,7 @@ type retries struct {
 	used atomic.Bool // set while there may be entries
 
 	mu sync.Mutex
-	// The recent calls become the old ones after delay.MaxWait, or when there are too many.
+	// The recent calls become the old ones after fair.MaxWait, or when there are too many.
 	recent, old map[uint64]attempts
 	rotated     time.Time
 }
@@ -43,9 +43,9 @@ func newRetries() *retries { return &retries{seed: maphash.MakeSeed()} }
 
 // find returns the attempts of the call with a hash. The caller holds mu.
 func (r *retries) find(hash uint64, now time.Time) (attempts, bool) {
-	if age := now.Sub(r.rotated); age >= delay.MaxWait || len(r.recent) >= maxRetries {
+	if age := now.Sub(r.rotated); age >= fair.MaxWait || len(r.recent) >= maxRetries {
 		r.old, r.recent, r.rotated = r.recent, nil, now
-		if age >= 2*delay.MaxWait {
+		if age >= 2*fair.MaxWait {
 			r.old = nil
 		}
 		r.used.Store(r.old != nil)
@@ -57,7 +57,7 @@ func (r *retries) find(hash uint64, now time.Time) (attempts, bool) {
 	return a, found
 }
 
-func (r *retries) seniority(c Call) delay.Seniority {
+func (r *retries) seniority(c Call) fair.Seniority {
 	if !r.used.Load() {
 		return 0
 	}
@@ -68,9 +68,9 @@ func (r *retries) seniority(c Call) delay.Seniority {
 	case !found:
 		return 0
 	case a.begun:
-		return delay.Begun
+		return fair.Begun
 	default:
-		return delay.Seniority(max(1, now.Sub(a.first)))
+		return fair.Seniority(max(1, now.Sub(a.first)))
 	}
 }
 

@@ -14,8 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
-	"writ/base/header"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	writv1 "writ/proto/writ/v1"
 )
@@ -80,7 +79,7 @@ func (s *EntityService) Reauthorize(ctx context.Context, id auth.Identity, permi
 	}
 	if err != nil && permission == auth.Write {
 		withheld := errAnswerWithheld(fmt.Sprintf("a valid token of the tenant %q", id.Tenant), err)
-		withheld.Details = map[string]string{grpcerr.TenantDetail: id.Tenant}
+		withheld.Details = map[string]string{rpc.TenantDetail: id.Tenant}
 		return withheld
 	}
 	return err
@@ -95,7 +94,7 @@ func errAnswerWithheld(needed string, refusal error) *entity.Error {
 // retry a call that has received a header.
 func nameTenant(ctx context.Context, id auth.Identity) {
 	if call := grpc.ServerTransportStreamFromContext(ctx); call != nil && id.Tenant != "" {
-		_ = call.SetTrailer(metadata.MD{header.Tenant: {url.PathEscape(id.Tenant)}}) // fails only if the call has ended
+		_ = call.SetTrailer(metadata.MD{rpc.TenantHeader: {url.PathEscape(id.Tenant)}}) // fails only if the call has ended
 	}
 }
 
@@ -113,9 +112,9 @@ func (s *EntityService) identify(ctx context.Context, tenant *string, control *w
 
 func record(ctx context.Context, audit AuditLog, who, tenant string, call Call) {
 	audit.Allowed(who, call.Method, func() (from, request string) {
-		request = fmt.Sprintf("entity=%q", grpcerr.Short(tenant+"/"+call.Entity.GetKind()+"/"+call.Entity.GetId(), 200))
+		request = fmt.Sprintf("entity=%q", rpc.ShortText(tenant+"/"+call.Entity.GetKind()+"/"+call.Entity.GetId(), 200))
 		if call.Command != "" {
-			request += fmt.Sprintf(" command=%q", grpcerr.Short(call.Command[strings.LastIndexByte(call.Command, '/')+1:], 120))
+			request += fmt.Sprintf(" command=%q", rpc.ShortText(call.Command[strings.LastIndexByte(call.Command, '/')+1:], 120))
 		}
 		return origin(ctx), request
 	})
@@ -172,7 +171,7 @@ func (l *refusalLog) note(ctx context.Context, method string, reason entity.Reas
 	from := origin(ctx)
 	if unlogged, due := l.count(from, reason); due {
 		l.log.Warn("call refused", slog.String("from", from), slog.String("method", method), slog.String("reason", string(reason)),
-			slog.String("detail", grpcerr.Short(message, 200)), slog.Int("unlogged_before", unlogged))
+			slog.String("detail", rpc.ShortText(message, 200)), slog.Int("unlogged_before", unlogged))
 	}
 }
 

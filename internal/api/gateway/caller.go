@@ -7,15 +7,14 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
-	"writ/base/header"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	writv1 "writ/proto/writ/v1"
 )
 
 // This file has the entry points for calls that do not arrive over gRPC. They return an *entity.Error or a
 // context's error. A caller can also use the gRPC methods Read, Outcome and Cancel directly: pass them the
-// context from Authenticate, and convert their errors with grpcerr.FromStatus.
+// context from Authenticate, and convert their errors with rpc.FromStatus.
 
 // WithPeer returns a context that carries the caller's address for the logs.
 func WithPeer(ctx context.Context, address string) context.Context {
@@ -32,7 +31,7 @@ func (a tcpAddress) String() string { return string(a) }
 func (s *EntityService) Authenticate(ctx context.Context, get func(name string) []string) (context.Context, auth.Identity, error) {
 	// Package http finds names in their canonical form without allocating.
 	ctx = metadata.NewIncomingContext(ctx, metadata.MD{
-		"authorization": get("Authorization"), header.Tenant: get("Writ-Tenant"), header.ExpectedTenant: get("Writ-Expected-Tenant"), header.Trace: get("Traceparent"),
+		"authorization": get("Authorization"), rpc.TenantHeader: get("Writ-Tenant"), rpc.ExpectedTenantHeader: get("Writ-Expected-Tenant"), rpc.TraceHeader: get("Traceparent"),
 	})
 	id, err := s.credentials.Authenticate(ctx)
 	return ctx, id, err
@@ -49,11 +48,11 @@ func (s *EntityService) AdmitAs(tenant string, bytes int) (leave func(), err err
 }
 
 // SubmitAs sends one command for a caller that is already authorized. If the handler rejects the command, the
-// rejection is part of the response: see [grpcerr.RejectionOf].
+// rejection is part of the response: see [rpc.RejectionOf].
 func (s *EntityService) SubmitAs(ctx context.Context, tenant string, from entity.Caller, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
 	answer, err := s.submit(ctx, tenant, from, req)
 	if err != nil {
-		return nil, grpcerr.FromStatus(ctx, s.status(err), true)
+		return nil, rpc.FromStatus(ctx, s.status(err), true)
 	}
 	return answer, nil
 }

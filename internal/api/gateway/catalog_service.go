@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gate"
 	writv1 "writ/proto/writ/v1"
@@ -132,7 +132,7 @@ func (s *CatalogService) check(ctx context.Context, method string, req proto.Mes
 
 // Watch streams changes until the caller disconnects.
 func (s *CatalogService) Watch(req *writv1.WatchRequest, stream writv1.CatalogService_WatchServer) error {
-	return grpcerr.ToStatus(s.Changes(stream.Context(), req, stream.Send))
+	return rpc.ToStatus(s.Changes(stream.Context(), req, stream.Send))
 }
 
 // Changes is like Watch, but works with any transport. It returns an *[entity.Error], the context's error, or

@@ -10,10 +10,8 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"writ/actors/entity"
-	"writ/base/apilimits"
-	"writ/base/grpcerr"
-	"writ/base/header"
-	"writ/base/trace"
+	"writ/base/observe"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gate"
 	nodev1 "writ/proto/writ/node/v1"
@@ -32,11 +30,11 @@ type EntityConfig struct {
 	Registry    *entity.Registry
 	Forwarder   Forwarder
 	Credentials *auth.Credentials
-	Limits      apilimits.Limits
-	// Names defaults to apilimits.DefaultNameLimits.
-	Names apilimits.NameLimits
+	Limits      rpc.Limits
+	// Names defaults to rpc.DefaultNameLimits.
+	Names rpc.NameLimits
 	// Tracer may be nil. The service then only passes on the client's traceparent.
-	Tracer trace.Tracer
+	Tracer observe.Tracer
 	// Audit records operators' commands; it may be nil.
 	Audit AuditLog
 	// CheckKind returns an error if this node must not serve a kind; it may be nil.
@@ -58,8 +56,8 @@ type EntityService struct {
 	checkTenant func(ctx context.Context, tenant string, needs auth.Permission) error
 	refusals    *refusalLog
 	unserved    unserved
-	limits      apilimits.Limits
-	tracer      trace.Tracer
+	limits      rpc.Limits
+	tracer      observe.Tracer
 	log         *slog.Logger
 	stopping    <-chan struct{} // set by NewServer
 	observe     Observer        // set by NewServer
@@ -73,8 +71,8 @@ func NewEntityService(cfg EntityConfig) (*EntityService, error) {
 	if err := cfg.Limits.Validate(); err != nil {
 		return nil, err
 	}
-	if cfg.Names == (apilimits.NameLimits{}) {
-		cfg.Names = apilimits.DefaultNameLimits()
+	if cfg.Names == (rpc.NameLimits{}) {
+		cfg.Names = rpc.DefaultNameLimits()
 	}
 	return &EntityService{
 		forwarder:   cfg.Forwarder,
@@ -165,11 +163,11 @@ func (s *EntityService) submit(ctx context.Context, tenant string, from entity.C
 
 // begin starts the span of a command, within the caller's trace if there is one. It returns nil if the
 // command is not traced.
-func (s *EntityService) begin(traceparent, tenant string, req *writv1.SubmitRequest) trace.Span {
+func (s *EntityService) begin(traceparent, tenant string, req *writv1.SubmitRequest) observe.Span {
 	if s.tracer == nil {
 		return nil
 	}
-	return s.tracer.Begin(traceparent, trace.Submit, slog.String("writ.entity.tenant", tenant),
+	return s.tracer.Begin(traceparent, observe.SubmitSpan, slog.String("writ.entity.tenant", tenant),
 		slog.String("writ.entity.kind", req.GetEntity().GetKind()), slog.String("writ.entity.id", req.GetEntity().GetId()),
 		slog.String("writ.command", string(req.GetCommand().MessageName())))
 }
@@ -308,7 +306,7 @@ func (s *EntityService) outcome(ctx context.Context, method string, permission a
 // status converts an error to a gRPC status. It logs unexpected errors, whose text clients do not get.
 func (s *EntityService) status(err error) error {
 	logUntyped(s.log, err)
-	return grpcerr.ToStatus(err)
+	return rpc.ToStatus(err)
 }
 
 // logUntyped logs err if it has no [entity.Reason] and is not a context's error. An error that is logged here
@@ -327,7 +325,7 @@ func errMismatchedAnswer() error {
 // have joined with commas, it returns the last: the instrumentation of Node.js's fetch adds its own to that of a client.
 func traceOf(ctx context.Context) string {
 	const maxLength = 128
-	all := strings.Join(metadata.ValueFromIncomingContext(ctx, header.Trace), ",")
+	all := strings.Join(metadata.ValueFromIncomingContext(ctx, rpc.TraceHeader), ",")
 	last := strings.TrimLeft(all[strings.LastIndexByte(all, ',')+1:], " ")
 	if len(last) > maxLength {
 		return ""

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
-	"writ/base/lineage"
+	"writ/base/metastate"
+	"writ/base/rpc"
 )
 
 // clientMethods is the prefix of the methods that clients call.
@@ -22,7 +22,7 @@ const clientMethods = "/writ.v1."
 // call whose header shows a later epoch. They do not remember the epochs that clients send, so that one
 // client cannot take a node out of service.
 type epochFence struct {
-	position func() lineage.Position
+	position func() metastate.Position
 	resumed  func() bool
 }
 
@@ -57,9 +57,9 @@ func (f epochFence) check(ctx context.Context, method string) error {
 	if !strings.HasPrefix(method, clientMethods) {
 		return nil
 	}
-	for _, text := range metadata.ValueFromIncomingContext(ctx, lineage.Header) {
-		if seen := lineage.Parse(text); seen.Replaces(f.position()) {
-			return grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "this node's cluster was replaced by a restored one (epoch %d) that has already answered this client: stop the node, or restart the client if that restore was abandoned", seen.Epoch))
+	for _, text := range metadata.ValueFromIncomingContext(ctx, metastate.EpochHeader) {
+		if seen := metastate.ParsePosition(text); seen.Replaces(f.position()) {
+			return rpc.ToStatus(entity.Errorf(entity.NotExecuted, "this node's cluster was replaced by a restored one (epoch %d) that has already answered this client: stop the node, or restart the client if that restore was abandoned", seen.Epoch))
 		}
 	}
 	return nil
@@ -67,6 +67,6 @@ func (f epochFence) check(ctx context.Context, method string) error {
 
 func (f epochFence) announce(ctx context.Context, method string) {
 	if own := f.position(); own.Epoch > 0 && (f.resumed == nil || f.resumed()) && strings.HasPrefix(method, clientMethods) {
-		_ = grpc.SetHeader(ctx, metadata.Pairs(lineage.Header, own.String())) // fails only if the call has ended
+		_ = grpc.SetHeader(ctx, metadata.Pairs(metastate.EpochHeader, own.String())) // fails only if the call has ended
 	}
 }

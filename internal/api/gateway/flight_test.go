@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -56,7 +56,7 @@ func TestFrozenLeader(t *testing.T) {
 	}
 	deliver := func() (uint64, error) {
 		_, err := deliver(ctx(t), c.routers["n1"], batch())
-		return 0, grpcerr.ToStatus(err)
+		return 0, rpc.ToStatus(err)
 	}
 	type result struct {
 		version uint64

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gate"
 	"writ/internal/api/route"
@@ -52,7 +52,7 @@ func (s forwardService) answer(ctx context.Context, req *nodev1.ForwardStreamReq
 }
 
 func (forwardService) refusal(err error, tag uint64) proto.Message {
-	return &nodev1.ForwardStreamResponse{Tag: tag, Error: grpcerr.Proto(err)}
+	return &nodev1.ForwardStreamResponse{Tag: tag, Error: rpc.ErrorProto(err)}
 }
 
 func (forwardService) notice(n *writv1.StreamNotice) proto.Message {

@@ -18,8 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
-	"writ/base/header"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gate"
 	"writ/internal/api/tlsnet"
@@ -106,21 +105,21 @@ func (g guard) hold(ctx context.Context, method string) (*gate.Conn, error) {
 func (g guard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (resp any, err error) {
 	conn, err := g.hold(ctx, info.FullMethod)
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	defer conn.End()
 	defer g.noteRefusal(ctx, info.FullMethod, &err)
 	request, _ := req.(proto.Message)
 	id, end, err := g.admit(ctx, info.FullMethod, request)
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	func() {
 		defer g.finish(info.FullMethod, end, &err)
 		resp, err = handler(conn.Context(ctx), req)
 	}()
 	if refusal := g.readmit(ctx, id, info.FullMethod, request); refusal != nil {
-		return nil, grpcerr.ToStatus(refusal)
+		return nil, rpc.ToStatus(refusal)
 	}
 	pushBack(ctx, err)
 	response, ok := resp.(proto.Message)
@@ -157,13 +156,13 @@ func (g guard) readmit(ctx context.Context, id *auth.Identity, method string, re
 func (g guard) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) (err error) {
 	conn, err := g.hold(stream.Context(), info.FullMethod)
 	if err != nil {
-		return grpcerr.ToStatus(err)
+		return rpc.ToStatus(err)
 	}
 	defer conn.End()
 	defer g.noteRefusal(stream.Context(), info.FullMethod, &err)
 	id, end, err := g.admit(stream.Context(), info.FullMethod, nil)
 	if err != nil {
-		return grpcerr.ToStatus(err)
+		return rpc.ToStatus(err)
 	}
 	defer g.finish(info.FullMethod, end, &err)
 	// Most streams are ended as soon as their token loses its permission (see below). Skip that for streams
@@ -183,7 +182,7 @@ func (g guard) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServer
 	}()
 	err = handler(srv, guarded)
 	cancel()
-	return cmp.Or(grpcerr.ToStatus(<-withdrawn), err)
+	return cmp.Or(rpc.ToStatus(<-withdrawn), err)
 }
 
 // admit authorizes a call. It returns the caller's identity if it has checked a token. For an admin operation, it
@@ -229,7 +228,7 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 
 // audits reports whether this node records a call. It does not if another node has passed the call on.
 func (g guard) audits(ctx context.Context) bool {
-	return g.audit != nil && (len(metadata.ValueFromIncomingContext(ctx, header.Hop)) == 0 || g.node(ctx) != nil)
+	return g.audit != nil && (len(metadata.ValueFromIncomingContext(ctx, rpc.HopHeader)) == 0 || g.node(ctx) != nil)
 }
 
 // auditRead records an admin call that has read the contents of another tenant's entity, or any failures of user code.
@@ -281,21 +280,21 @@ func (g guard) noteRefusal(ctx context.Context, method string, err *error) {
 		// Pass on the error's reason too. A handler's rejection can have the same status code as a failed
 		// permission check, and only the reason tells them apart.
 		st := status.Convert(*err)
-		g.refusals.note(ctx, method, entity.Reason(grpcerr.Info(st.Proto()).GetReason()), st.Message())
+		g.refusals.note(ctx, method, entity.Reason(rpc.ErrorInfo(st.Proto()).GetReason()), st.Message())
 	}
 }
 
 // finish turns a panic into an error, and records the outcome of an admin operation. It must be deferred.
 func (g guard) finish(method string, end func(string), err *error) {
 	if p := recover(); p != nil {
-		*err = grpcerr.ToStatus(recovered(g.log, method, p))
+		*err = rpc.ToStatus(recovered(g.log, method, p))
 	}
 	switch st := status.Convert(*err); {
 	case end == nil:
 	case st.Code() == codes.OK:
 		end("OK")
 	default: // record only the error's reason, because its message may quote the request
-		end(cmp.Or(grpcerr.Info(st.Proto()).GetReason(), string(entity.OutcomeUnknown)))
+		end(cmp.Or(rpc.ErrorInfo(st.Proto()).GetReason(), string(entity.OutcomeUnknown)))
 	}
 }
 
@@ -314,7 +313,7 @@ func origin(ctx context.Context) string {
 		return ""
 	}
 	address := p.Addr.String()
-	if from := metadata.ValueFromIncomingContext(ctx, header.From); len(from) == 1 && p.Addr.Network() == inProcess {
+	if from := metadata.ValueFromIncomingContext(ctx, rpc.FromHeader); len(from) == 1 && p.Addr.Network() == inProcess {
 		address = from[0]
 	}
 	host, _, _ := net.SplitHostPort(address)

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -39,13 +39,13 @@ func (s *guardedStream) SendMsg(m any) error {
 		_, err = s.authorize(s.ctx)
 	}
 	if err = cmp.Or(err, s.ctx.Err()); err != nil {
-		return grpcerr.ToStatus(err)
+		return rpc.ToStatus(err)
 	}
 	return s.ServerStream.SendMsg(m)
 }
 
 func (s *guardedStream) RecvMsg(m any) error {
-	if err := cmp.Or(s.ServerStream.RecvMsg(m), grpcerr.ToStatus(s.ctx.Err())); err != nil {
+	if err := cmp.Or(s.ServerStream.RecvMsg(m), rpc.ToStatus(s.ctx.Err())); err != nil {
 		return err
 	}
 	if req, _ := m.(*nodev1.CopyShardRequest); req.GetRenewedToken() != "" {

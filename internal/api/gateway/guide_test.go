@@ -17,8 +17,8 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/apilimits"
-	"writ/base/lineage"
+	"writ/base/metastate"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/route"
 	accountv1 "writ/proto/writ/account/v1"
@@ -116,7 +116,7 @@ func TestChannelsOfTheGuide(t *testing.T) {
 			}}
 			server := start(t, setup{
 				hosts: map[string]route.Executor{"n1": host}, leader: "n1", credentials: creds,
-				position: func() lineage.Position { return lineage.Position{Epoch: 1} },
+				position: func() metastate.Position { return metastate.Position{Epoch: 1} },
 			}).servers["n1"]
 			l, err := net.Listen("tcp", "127.0.0.1:0")
 			must(t, err)
@@ -133,7 +133,7 @@ func TestChannelsOfTheGuide(t *testing.T) {
 
 func TestGoClientLearnsOfANodesLowerLimit(t *testing.T) {
 	t.Parallel()
-	c := start(t, setup{hosts: map[string]route.Executor{"n1": echoes(1)}, leader: "n1", limits: func(l *apilimits.Limits) { l.Command, l.Message = 1<<10, 1<<20 }})
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": echoes(1)}, leader: "n1", limits: func(l *rpc.Limits) { l.Command, l.Message = 1<<10, 1<<20 }})
 	address, _ := c.table.Address("n1")
 	cl, err := client.New(client.Config{Addresses: []string{address}})
 	must(t, err)

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
-	"writ/base/apilimits"
-	"writ/base/lineage"
+	"writ/base/metastate"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
 	"writ/internal/api/route"
@@ -199,10 +199,10 @@ type setup struct {
 	leader      string
 	credentials *auth.Credentials
 	secret      *auth.NodeSecret
-	limits      func(*apilimits.Limits)
+	limits      func(*rpc.Limits)
 	wait        time.Duration
 	grace       time.Duration // of a superseded node
-	position    func() lineage.Position
+	position    func() metastate.Position
 	admin       bool                                                // register an operators' service
 	register    func(grpc.ServiceRegistrar, *gateway.EntityService) // registers further services
 }
@@ -213,7 +213,7 @@ type cluster struct {
 	servers map[string]*gateway.Server
 	peers   map[string]*route.Peers
 	conns   map[string]*grpc.ClientConn
-	limits  apilimits.Limits
+	limits  rpc.Limits
 }
 
 // start runs the nodes of a cluster on loopback.
@@ -225,7 +225,7 @@ func start(tb testing.TB, s setup) *cluster {
 		servers: map[string]*gateway.Server{},
 		peers:   map[string]*route.Peers{},
 		conns:   map[string]*grpc.ClientConn{},
-		limits:  apilimits.DefaultLimits(),
+		limits:  rpc.DefaultLimits(),
 	}
 	if s.limits != nil {
 		s.limits(&c.limits)

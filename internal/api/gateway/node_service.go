@@ -7,8 +7,7 @@ import (
 	"log/slog"
 
 	"writ/actors/entity"
-	"writ/base/apilimits"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gate"
 	"writ/internal/api/route"
@@ -46,7 +45,7 @@ type NodeConfig struct {
 	Search   route.Search
 	// Credentials define the tenants among which the node's limits on calls are divided.
 	Credentials *auth.Credentials
-	Limits      apilimits.Limits
+	Limits      rpc.Limits
 	Logger      *slog.Logger
 }
 
@@ -188,7 +187,7 @@ func (s *NodeService) checkCluster(id string) error {
 		return route.NotFormed()
 	}
 	if id != own {
-		return entity.Errorf(entity.NotExecuted, "the caller's cluster %q is not this node's cluster", grpcerr.Short(id, 64))
+		return entity.Errorf(entity.NotExecuted, "the caller's cluster %q is not this node's cluster", rpc.ShortText(id, 64))
 	}
 	return nil
 }
@@ -198,7 +197,7 @@ func (s *NodeService) status(err error) error {
 		return nil
 	}
 	logUntyped(s.cfg.Logger, err)
-	return grpcerr.ToStatus(err)
+	return rpc.ToStatus(err)
 }
 
 // Search answers another node's search of one shard, such as a list or a count of entities, from the local

@@ -9,8 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"writ/actors/entity"
-	"writ/base/apilimits"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -128,7 +127,7 @@ func TestNodeMoves(t *testing.T) {
 func TestClosedPool(t *testing.T) {
 	t.Parallel()
 	table := &fakeTable{addresses: map[string]string{"n1": freeAddress(t)}}
-	pool, err := route.NewPool(route.PoolConfig{Addresses: table, Limits: apilimits.DefaultLimits()})
+	pool, err := route.NewPool(route.PoolConfig{Addresses: table, Limits: rpc.DefaultLimits()})
 	must(t, err)
 	must(t, pool.Close())
 	_, err = route.NewPeers(pool).Promise(ctx(t), "n1", &nodev1.PromiseRequest{})
@@ -155,7 +154,7 @@ func TestLargestBatch(t *testing.T) {
 	}
 	_, err = deliver(ctx(t), c.routers["n1"], row(10))
 	must(t, err)
-	if code, _, _, _ := info(grpcerr.ToStatus(err)); code != codes.OK {
+	if code, _, _, _ := info(rpc.ToStatus(err)); code != codes.OK {
 		t.Errorf("got %v", err)
 	}
 }

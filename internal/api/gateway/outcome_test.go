@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -74,7 +74,7 @@ func TestOutcomeTable(t *testing.T) {
 			}
 			// And back, as another node reads it.
 			var back *entity.Error
-			if !errors.As(grpcerr.FromStatus(ctx(t), err, true), &back) || back.Reason != tt.reason || back.Message != "why 7" || back.RetryAfter != retry {
+			if !errors.As(rpc.FromStatus(ctx(t), err, true), &back) || back.Reason != tt.reason || back.Message != "why 7" || back.RetryAfter != retry {
 				t.Errorf("back: %+v", back)
 			}
 		})
@@ -106,7 +106,7 @@ func TestErrorsWithoutReason(t *testing.T) {
 			}
 		})
 	}
-	if grpcerr.ToStatus(nil) != nil || grpcerr.FromStatus(ctx(t), nil, true) != nil {
+	if rpc.ToStatus(nil) != nil || rpc.FromStatus(ctx(t), nil, true) != nil {
 		t.Error("no error must stay none")
 	}
 }

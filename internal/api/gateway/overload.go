@@ -14,8 +14,8 @@ import (
 
 	"writ/actors/apps/remote"
 	"writ/actors/entity"
-	"writ/base/grpcerr"
 	"writ/base/problem"
+	"writ/base/rpc"
 	"writ/internal/api/gate"
 	writv1 "writ/proto/writ/v1"
 )
@@ -59,7 +59,7 @@ func pushBack(ctx context.Context, err error) {
 	if code := status.Code(err); code != codes.ResourceExhausted && code != codes.Unavailable {
 		return
 	}
-	e, ok := errors.AsType[*entity.Error](grpcerr.FromStatus(ctx, err, true))
+	e, ok := errors.AsType[*entity.Error](rpc.FromStatus(ctx, err, true))
 	if !ok || e.Reason != entity.Overloaded && e.Details[entity.WaitsFor] != remote.WaitsForWorker {
 		return
 	}

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"writ/actors/entity"
-	"writ/base/lineage"
+	"writ/base/metastate"
 	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -73,7 +73,7 @@ func TestForwardingRetriesHaveABudget(t *testing.T) {
 func TestRestoredClusterLetsGRPCRetryARefusal(t *testing.T) {
 	t.Parallel()
 	host := &counted{Executor: fails(entity.Errorf(entity.Overloaded, "busy"))}
-	c := start(t, setup{hosts: map[string]route.Executor{"n1": host}, leader: "n1", position: func() lineage.Position { return lineage.Position{Epoch: 1} }})
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": host}, leader: "n1", position: func() metastate.Position { return metastate.Position{Epoch: 1} }})
 	address, _ := c.table.Address("n1")
 	conn := dial(t, address, grpc.WithDefaultServiceConfig(`{"methodConfig": [{"name": [{}], "retryPolicy": {"maxAttempts": 2,
 		"initialBackoff": "3600s", "maxBackoff": "3600s", "backoffMultiplier": 1, "retryableStatusCodes": ["RESOURCE_EXHAUSTED"]}}]}`))

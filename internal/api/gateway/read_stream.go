@@ -8,8 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
-	"writ/base/mux"
+	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -60,18 +59,18 @@ func (c readCalls) answer(ctx context.Context, req *writv1.ReadStreamRequest) (p
 func dropLargeRead(resp proto.Message, shared bool, limit int) {
 	switch r := resp.(type) {
 	case *writv1.ReadStreamResponse:
-		if shared && mux.Large(r.GetAnswer()) || !shared && proto.Size(r) > limit {
-			r.Answer, r.Error = nil, mux.TooLarge()
+		if shared && rpc.IsLargeRead(r.GetAnswer()) || !shared && proto.Size(r) > limit {
+			r.Answer, r.Error = nil, rpc.TooLarge()
 		}
 	case *nodev1.ForwardStreamResponse:
-		if mux.Large(r.GetAnswer().GetRead()) {
-			r.Answer, r.Error = nil, mux.TooLarge()
+		if rpc.IsLargeRead(r.GetAnswer().GetRead()) {
+			r.Answer, r.Error = nil, rpc.TooLarge()
 		}
 	}
 }
 
 func (readCalls) refusal(err error, tag uint64) proto.Message {
-	return &writv1.ReadStreamResponse{Tag: tag, Error: grpcerr.Proto(err)}
+	return &writv1.ReadStreamResponse{Tag: tag, Error: rpc.ErrorProto(err)}
 }
 
 func (readCalls) notice(n *writv1.StreamNotice) proto.Message {

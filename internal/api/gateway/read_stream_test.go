@@ -11,7 +11,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/apilimits"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
@@ -83,7 +83,7 @@ func TestClientThatOnlyReadsFollowsTheLeader(t *testing.T) {
 func TestSharedReadsEndAlone(t *testing.T) {
 	t.Parallel()
 	for node, ways := range map[string][2]string{"n1": {readDirectly, direct}, "n2": {forwarded, forwarded}} {
-		w := newSharedWorld(t, setup{limits: func(l *apilimits.Limits) { l.Command, l.Message = 1<<10, 1<<19 }}, client.Config{}, node)
+		w := newSharedWorld(t, setup{limits: func(l *rpc.Limits) { l.Command, l.Message = 1<<10, 1<<19 }}, client.Config{}, node)
 		w.awaitReads(t, ways[0])
 		c, cancel := context.WithCancel(ctx(t))
 		go func() { _, _ = w.read(c, "hold") }()

@@ -13,8 +13,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/entityext"
-	"writ/base/grpcerr"
-	"writ/base/header"
+	"writ/base/rpc"
 )
 
 // registerReflection registers both versions of gRPC server reflection. Tools use it to find the message types
@@ -36,13 +35,13 @@ func (r reflector) options() reflection.ServerOptions {
 	return reflection.ServerOptions{Services: r.server, DescriptorResolver: r}
 }
 
-// ServerReflectionInfo answers for the kind that [header.Kind] names, if any.
+// ServerReflectionInfo answers for the kind that [rpc.KindHeader] names, if any.
 func (r reflector) ServerReflectionInfo(stream grpc_reflection_v1.ServerReflection_ServerReflectionInfoServer) error {
-	if named := metadata.ValueFromIncomingContext(stream.Context(), header.Kind); len(named) > 0 {
+	if named := metadata.ValueFromIncomingContext(stream.Context(), rpc.KindHeader); len(named) > 0 {
 		r.kind, _ = url.PathUnescape(named[0]) // a malformed name is an unknown kind
 		// A node that has not seen the kind's deploy would answer with another app's definition.
 		if _, err := r.registry.Find(r.kind); entity.ReasonOf(err) == entity.NotExecuted {
-			return grpcerr.ToStatus(err)
+			return rpc.ToStatus(err)
 		}
 	}
 	return reflection.NewServerV1(r.options()).ServerReflectionInfo(stream)

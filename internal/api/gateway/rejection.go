@@ -8,8 +8,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"writ/base/grpcerr"
-	"writ/base/header"
+	"writ/base/rpc"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -25,7 +24,7 @@ func copyAnswer(answer *writv1.SubmitResponse, tag uint64) *writv1.SubmitRespons
 		Tag:         tag,
 	}
 	if answer.GetRejection() != nil {
-		own.Rejection = grpcerr.Rejection(answer)
+		own.Rejection = rpc.RejectionStatus(answer)
 	}
 	return own
 }
@@ -33,14 +32,14 @@ func copyAnswer(answer *writv1.SubmitResponse, tag uint64) *writv1.SubmitRespons
 // refused builds the response that a command stream sends for a command that failed with an error, and so has
 // no outcome.
 func refused(err error, tag uint64) *writv1.SubmitResponse {
-	return &writv1.SubmitResponse{Tag: tag, Rejection: grpcerr.Proto(err)}
+	return &writv1.SubmitResponse{Tag: tag, Rejection: rpc.ErrorProto(err)}
 }
 
 // markReplayed marks the response of a unary call as the replay of a stored outcome. It sets the mark in a
 // header, for clients that read headers before the response message. It also sets it in a trailer, because a
 // rejection is sent as a gRPC status, which arrives with the trailers.
 func markReplayed(ctx context.Context) {
-	md := metadata.Pairs(header.Replayed, "true")
+	md := metadata.Pairs(rpc.ReplayedHeader, "true")
 	// Ignore the errors, which occur only if the caller has disconnected.
 	_ = grpc.SetHeader(ctx, md)
 	_ = grpc.SetTrailer(ctx, md)

@@ -14,8 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"writ/actors/entity"
-	"writ/base/apilimits"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
@@ -190,7 +189,7 @@ func TestLinkLostAfterSending(t *testing.T) {
 		},
 		"deliver": func(c *cluster) error {
 			_, err := deliver(ctx(t), c.routers["n1"], batch())
-			return grpcerr.ToStatus(err)
+			return rpc.ToStatus(err)
 		},
 	}
 	for name, call := range calls {
@@ -359,7 +358,7 @@ func TestPausesBeginAnew(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		table := &fakeTable{shards: shards, leader: "n1", term: 1}
-		pool, err := route.NewPool(route.PoolConfig{Addresses: table, Limits: apilimits.DefaultLimits()})
+		pool, err := route.NewPool(route.PoolConfig{Addresses: table, Limits: rpc.DefaultLimits()})
 		must(t, err)
 		defer func() { _ = pool.Close() }()
 		var router *route.Router
@@ -401,7 +400,7 @@ func TestLeaderThatDistrustsTheNodeIsNoFinalError(t *testing.T) {
 	_, events := deliver(ctx(t), c.routers["n1"], batch())
 	_, search := c.routers["n1"].Search(ctx(t), &nodev1.SearchRequest{ClusterId: clusterID, Leader: true}, nil)
 	for what, err := range map[string]error{
-		"command": grpcerr.FromStatus(ctx(t), command, true), "read": grpcerr.FromStatus(ctx(t), read, true), "events": events, "search": search,
+		"command": rpc.FromStatus(ctx(t), command, true), "read": rpc.FromStatus(ctx(t), read, true), "events": events, "search": search,
 	} {
 		if entity.ReasonOf(err) != entity.NotExecuted {
 			t.Errorf("%s: %v, want NOT_EXECUTED", what, err)

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -51,7 +51,7 @@ func (t *routeNotifier) due(source routeSource) *writv1.Routes {
 		return nil
 	}
 	t.checked = time.Now()
-	repeat := t.repeat.Swap(false) || t.checked.Sub(t.sent) >= pause.Nth(t.unchanged, 2*routesInterval, maxRoutesRepeat)
+	repeat := t.repeat.Swap(false) || t.checked.Sub(t.sent) >= syncutil.Backoff(t.unchanged, 2*routesInterval, maxRoutesRepeat)
 	select {
 	case <-t.stale:
 	default:

@@ -16,13 +16,13 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 
-	"writ/base/apilimits"
-	"writ/base/lineage"
+	"writ/base/metastate"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gate"
 	"writ/internal/api/mesh"
 	"writ/internal/api/route"
-	"writ/internal/api/wrongport"
+	"writ/internal/api/tlsnet"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -50,13 +50,13 @@ type ServerConfig struct {
 	Secret *auth.NodeSecret
 	// AuditLog records admin operations. It may be nil.
 	AuditLog AuditLog
-	Limits   apilimits.Limits
+	Limits   rpc.Limits
 	Logger   *slog.Logger
 	// Observe may be nil.
 	Observe Observer
 	// Position returns the cluster's epoch, which each restore increases, and its lineage: the id of the
 	// original cluster, before any restore. It may be nil.
-	Position func() lineage.Position
+	Position func() metastate.Position
 	// Resumed reports whether clients are told that position. They then turn away from earlier clusters. Nil means true.
 	Resumed func() bool
 }
@@ -112,11 +112,11 @@ func options(cfg ServerConfig) []grpc.ServerOption {
 		grpc.MaxRecvMsgSize(cfg.Limits.Message),
 		grpc.MaxSendMsgSize(cfg.Limits.Message),
 		grpc.MaxConcurrentStreams(uint32(cfg.Limits.ConnectionStreams)),
-		grpc.MaxHeaderListSize(apilimits.MaxHeaderBytes),
-		grpc.StaticStreamWindowSize(apilimits.StreamWindow),
-		grpc.StaticConnWindowSize(apilimits.ConnectionWindow),
+		grpc.MaxHeaderListSize(rpc.MaxHeaderBytes),
+		grpc.StaticStreamWindowSize(rpc.StreamWindow),
+		grpc.StaticConnWindowSize(rpc.ConnectionWindow),
 		grpc.ConnectionTimeout(handshakeTimeout),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: apilimits.MinPingInterval, PermitWithoutStream: true}),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: rpc.MinPingInterval, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: clientPing, Timeout: clientPingTimeout}),
 		// Make Stop wait for the handlers, which would otherwise use components that are already closed.
 		grpc.WaitForHandlers(true),
@@ -144,7 +144,7 @@ func (s *Server) SetServing(service string, serving bool) {
 
 // Serve answers calls until Shutdown is called, and then returns nil.
 func (s *Server) Serve(l net.Listener) error {
-	err := s.grpc.Serve(wrongport.Listener{Listener: s.connections.Listen(l)})
+	err := s.grpc.Serve(tlsnet.HTTP1Guard{Listener: s.connections.Listen(l)})
 	if errors.Is(err, grpc.ErrServerStopped) {
 		return nil
 	}

@@ -16,7 +16,7 @@ import (
 	reflectionv1alpha "google.golang.org/grpc/reflection/grpc_reflection_v1alpha"
 	"google.golang.org/grpc/status"
 
-	"writ/base/apilimits"
+	"writ/base/rpc"
 	"writ/internal/api/gateway"
 	"writ/internal/api/route"
 	accountv1 "writ/proto/writ/account/v1"
@@ -125,7 +125,7 @@ func TestOverload(t *testing.T) {
 			<-finish
 		}
 	})
-	c := start(t, setup{hosts: map[string]route.Executor{"n1": host}, leader: "n1", limits: func(l *apilimits.Limits) { l.InFlight = 1 }})
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": host}, leader: "n1", limits: func(l *rpc.Limits) { l.InFlight = 1 }})
 	client := c.client("n1")
 	slow := make(chan error, 1)
 	go func() { _, err := client.Submit(ctx(t), deposit("slow")); slow <- err }()
@@ -154,7 +154,7 @@ func TestWaitingReads(t *testing.T) {
 			<-c.Done()
 		}
 	})
-	c := start(t, setup{hosts: map[string]route.Executor{"n1": host}, leader: "n1", limits: func(l *apilimits.Limits) { l.InFlight = 8 }})
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": host}, leader: "n1", limits: func(l *rpc.Limits) { l.InFlight = 8 }})
 	client := c.client("n1")
 	waiting, cancel := context.WithCancel(ctx(t))
 	defer cancel()
@@ -187,7 +187,7 @@ func TestOverloadInBytes(t *testing.T) {
 		entered <- struct{}{}
 		<-finish
 	})
-	c := start(t, setup{hosts: map[string]route.Executor{"n1": host}, leader: "n1", limits: func(l *apilimits.Limits) {
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": host}, leader: "n1", limits: func(l *rpc.Limits) {
 		l.Command, l.Message, l.InFlightBytes = 64<<10, 128<<10, 128<<10
 	}})
 	big := func(key string) error {
@@ -267,7 +267,7 @@ func TestControlBesideCommands(t *testing.T) {
 		entered <- struct{}{}
 		<-finish
 	})
-	c := start(t, setup{hosts: map[string]route.Executor{"n1": host, "n2": echoes(1)}, leader: "n1", limits: func(l *apilimits.Limits) { l.ConnectionStreams = 1 }})
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": host, "n2": echoes(1)}, leader: "n1", limits: func(l *rpc.Limits) { l.ConnectionStreams = 1 }})
 	answered := make(chan error, 1)
 	go func() { _, err := c.client("n2").Submit(ctx(t), deposit("slow")); answered <- err }()
 	<-entered
@@ -295,18 +295,18 @@ func TestConfigs(t *testing.T) {
 	if _, err := gateway.NewServer(gateway.ServerConfig{}); err == nil {
 		t.Error("server without parts")
 	}
-	for name, change := range map[string]func(*apilimits.Limits){
-		"zero":           func(l *apilimits.Limits) { l.Connections = 0 },
-		"no room":        func(l *apilimits.Limits) { l.Message = l.Command },
-		"less than one":  func(l *apilimits.Limits) { l.InFlightBytes = 1 },
-		"negative":       func(l *apilimits.Limits) { l.InFlight = -1 },
-		"no stream slot": func(l *apilimits.Limits) { l.StreamInFlight = 0 },
+	for name, change := range map[string]func(*rpc.Limits){
+		"zero":           func(l *rpc.Limits) { l.Connections = 0 },
+		"no room":        func(l *rpc.Limits) { l.Message = l.Command },
+		"less than one":  func(l *rpc.Limits) { l.InFlightBytes = 1 },
+		"negative":       func(l *rpc.Limits) { l.InFlight = -1 },
+		"no stream slot": func(l *rpc.Limits) { l.StreamInFlight = 0 },
 	} {
-		l := apilimits.DefaultLimits()
+		l := rpc.DefaultLimits()
 		change(&l)
 		if l.Validate() == nil {
 			t.Errorf("%s: limits pass", name)
 		}
 	}
-	must(t, apilimits.DefaultLimits().Validate())
+	must(t, rpc.DefaultLimits().Validate())
 }

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/base/apilimits"
+	"writ/base/rpc"
 	"writ/internal/api/gate"
 	writv1 "writ/proto/writ/v1"
 )
@@ -81,7 +81,7 @@ type streamJob[Req any] struct {
 // serveStream answers the commands of a stream. It returns when the caller has closed its side and received
 // all responses, or has disconnected. If the stream is shared and the server begins to stop, serveStream asks
 // the caller to close it.
-func serveStream[Req streamRequest](wire grpc.ServerStream, calls streamCalls[Req], limits apilimits.Limits, stopping <-chan struct{}, log *slog.Logger) error {
+func serveStream[Req streamRequest](wire grpc.ServerStream, calls streamCalls[Req], limits rpc.Limits, stopping <-chan struct{}, log *slog.Logger) error {
 	s := &streamServer[Req]{
 		wire: wire, calls: calls, log: log, window: limits.StreamInFlight, maxMessage: limits.Message,
 		jobs: make(chan streamJob[Req]), cancels: map[uint64]context.CancelFunc{},

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/base/header"
+	"writ/base/rpc"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -25,7 +25,7 @@ func (s *EntityService) SubmitStream(stream grpc.BidiStreamingServer[writv1.Subm
 	if err != nil {
 		return s.status(err)
 	}
-	for _, name := range []string{header.Key, header.KeyBytes} {
+	for _, name := range []string{rpc.KeyHeader, rpc.KeyBytesHeader} {
 		if len(metadata.ValueFromIncomingContext(ctx, name)) > 0 {
 			return s.status(entity.Errorf(entity.Invalid,
 				"a stream carries many commands: set idempotency_key in each of them instead of the metadata %s", name))

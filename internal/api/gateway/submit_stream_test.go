@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
-	"writ/base/apilimits"
+	"writ/base/rpc"
 	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -97,7 +97,7 @@ func TestStreamIsBounded(t *testing.T) {
 		}
 		return submitted(&writv1.SubmitResponse{}), nil
 	}}
-	c := start(t, setup{hosts: map[string]route.Executor{"n1": host}, leader: "n1", limits: func(l *apilimits.Limits) { l.StreamInFlight = bound }})
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": host}, leader: "n1", limits: func(l *rpc.Limits) { l.StreamInFlight = bound }})
 	stream, err := c.client("n1").SubmitStream(ctx(t))
 	must(t, err)
 	for i := range commands {

@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
-	"writ/base/header"
+	"writ/base/rpc"
 )
 
 func TestLastTraceparentCounts(t *testing.T) {
@@ -14,7 +14,7 @@ func TestLastTraceparentCounts(t *testing.T) {
 		"":      {nil, {"in ner"}, {"outer,"}},
 	} {
 		for _, values := range cases {
-			if got := traceOf(metadata.NewIncomingContext(t.Context(), metadata.MD{header.Trace: values})); got != want {
+			if got := traceOf(metadata.NewIncomingContext(t.Context(), metadata.MD{rpc.TraceHeader: values})); got != want {
 				t.Errorf("%q: got %q, want %q", values, got, want)
 			}
 		}

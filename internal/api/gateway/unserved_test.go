@@ -9,7 +9,7 @@ import (
 
 	"writ/actors/account"
 	"writ/actors/entity"
-	"writ/base/apilimits"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
 	nodev1 "writ/proto/writ/node/v1"
@@ -32,7 +32,7 @@ func TestAReadThatWaitsForAVersionIsNoProblem(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			service, err := gateway.NewEntityService(gateway.EntityConfig{
 				Registry: registry, Forwarder: silentLeader{}, Credentials: auth.OpenCredentials(),
-				Limits: apilimits.DefaultLimits(), Logger: slog.New(slog.DiscardHandler),
+				Limits: rpc.DefaultLimits(), Logger: slog.New(slog.DiscardHandler),
 			})
 			must(t, err)
 			limited, cancel := context.WithTimeout(t.Context(), 5*time.Second)

@@ -17,11 +17,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
-	"writ/base/apilimits"
 	"writ/base/commandjson"
 	"writ/base/entityext"
-	"writ/base/grpcerr"
-	"writ/base/header"
+	"writ/base/rpc"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -29,11 +27,11 @@ import (
 // immutable and safe for concurrent use.
 type validator struct {
 	registry *entity.Registry
-	limits   apilimits.Limits
-	names    apilimits.NameLimits
+	limits   rpc.Limits
+	names    rpc.NameLimits
 }
 
-func newValidator(registry *entity.Registry, limits apilimits.Limits, names apilimits.NameLimits) *validator {
+func newValidator(registry *entity.Registry, limits rpc.Limits, names rpc.NameLimits) *validator {
 	return &validator{registry: registry, limits: limits, names: names}
 }
 
@@ -276,7 +274,7 @@ func keyFields(key string) (text string, raw []byte) {
 func (f *validator) key(ctx context.Context, req keyed, optional bool) (string, error) {
 	key, empty := req.GetIdempotencyKey(), ""
 	given := []string{string(req.GetIdempotencyKeyBytes())}
-	for _, name := range []string{header.Key, header.KeyBytes} {
+	for _, name := range []string{rpc.KeyHeader, rpc.KeyBytesHeader} {
 		values := metadata.ValueFromIncomingContext(ctx, name)
 		if slices.Contains(values, "") {
 			empty = name
@@ -284,20 +282,20 @@ func (f *validator) key(ctx context.Context, req keyed, optional bool) (string, 
 		// Refuse a key in the metadata that contains "?", because Java's gRPC replaces each non-ASCII
 		// character with it. Two different keys could become equal, and the second command would be mistaken
 		// for a retry of the first.
-		if name == header.Key && slices.ContainsFunc(values, func(v string) bool { return strings.Contains(v, "?") }) {
+		if name == rpc.KeyHeader && slices.ContainsFunc(values, func(v string) bool { return strings.Contains(v, "?") }) {
 			return "", entity.Errorf(entity.Invalid,
-				"the key in the metadata %s holds a \"?\", which some clients send in place of other characters: send the key in idempotency_key, or its bytes as metadata %s", header.Key, header.KeyBytes)
+				"the key in the metadata %s holds a \"?\", which some clients send in place of other characters: send the key in idempotency_key, or its bytes as metadata %s", rpc.KeyHeader, rpc.KeyBytesHeader)
 		}
-		if name == header.Key && slices.ContainsFunc(values, header.Folded) {
+		if name == rpc.KeyHeader && slices.ContainsFunc(values, rpc.IsFolded) {
 			return "", entity.Errorf(entity.Invalid,
-				"the metadata %s repeats a value, separated by commas, as if several equal headers had been joined: send the key once; if the commas belong to it, send it in idempotency_key", header.Key)
+				"the metadata %s repeats a value, separated by commas, as if several equal headers had been joined: send the key once; if the commas belong to it, send it in idempotency_key", rpc.KeyHeader)
 		}
 		given = append(given, values...)
 	}
 	for _, v := range given {
 		if key != "" && v != "" && v != key {
 			return "", entity.Errorf(entity.Invalid,
-				"the call names two idempotency keys: send one, in the request or as metadata %s", header.Key)
+				"the call names two idempotency keys: send one, in the request or as metadata %s", rpc.KeyHeader)
 		}
 		key = cmp.Or(key, v)
 	}
@@ -308,7 +306,7 @@ func (f *validator) key(ctx context.Context, req keyed, optional bool) (string, 
 		return "", nil
 	case key == "":
 		return "", entity.Errorf(entity.Invalid,
-			"the idempotency key is missing: set idempotency_key or the metadata %s, and send the same key again in every retry", header.Key)
+			"the idempotency key is missing: set idempotency_key or the metadata %s, and send the same key again in every retry", rpc.KeyHeader)
 	case len(key) > f.names.Key:
 		return "", entity.OverLimit("idempotency key", "entities.Key", len(key), f.names.Key)
 	}
@@ -354,13 +352,13 @@ func withFullName(refusal error, url string, known []string) error {
 	name := url[strings.LastIndexByte(url, '/')+1:]
 	full, err := commandjson.FullName(name, known)
 	if e, ok := errors.AsType[*entity.Error](refusal); ok && err == nil && full != name {
-		return e.With(grpcerr.FullNameDetail, full)
+		return e.With(rpc.FullNameDetail, full)
 	}
 	return refusal
 }
 
 func unknownType(what, name, registered string) *entity.Error {
-	return entity.Errorf(entity.Invalid, "%s %q is not registered for this kind; registered: %s", what, grpcerr.Short(name, 128), registered)
+	return entity.Errorf(entity.Invalid, "%s %q is not registered for this kind; registered: %s", what, rpc.ShortText(name, 128), registered)
 }
 
 // rejectUnknownFields returns an error if one of the messages has a field that this node does not know.

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -222,7 +222,7 @@ func TestRefusalOfAShortNameHasTheFullName(t *testing.T) {
 	_, cancel := client.Cancel(ctx(t), &writv1.OutcomeRequest{Entity: short.GetEntity(), IdempotencyKey: "k", CommandType: "deposit"})
 	_, read := client.Read(ctx(t), &writv1.ReadRequest{Entity: short.GetEntity(), Query: &anypb.Any{TypeUrl: "type.googleapis.com/Total"}})
 	for err, want := range map[error]string{submit: "Deposit", cancel: "Deposit", read: "Total"} {
-		if _, _, details, _ := info(err); details[grpcerr.FullNameDetail] != "writ.account.v1."+want {
+		if _, _, details, _ := info(err); details[rpc.FullNameDetail] != "writ.account.v1."+want {
 			t.Errorf("%v has the details %v", err, details)
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"writ/actors/entity"
-	"writ/base/apilimits"
-	"writ/base/wait"
+	"writ/base/rpc"
+	"writ/base/testutil"
 	"writ/internal/api/auth"
 	"writ/internal/api/route"
 	accountv1 "writ/proto/writ/account/v1"
@@ -37,10 +37,10 @@ func TestWaitingCallersLeaveSpaceForTheirCompletion(t *testing.T) {
 	t.Parallel()
 	const callers = 24
 	limited, two := `{"t": {"tenant": "default", "limits": {"in_flight": 5}}}`, `{"t": "default", "u": "other"}`
-	smallCalls := func(l *apilimits.Limits) { l.InFlight = 8 }
+	smallCalls := func(l *rpc.Limits) { l.InFlight = 8 }
 	for name, tt := range map[string]struct {
 		limit, tokens, call string
-		limits              func(*apilimits.Limits)
+		limits              func(*rpc.Limits)
 		payload             int
 		// spread sends the calls through two nodes, so that only the leader reaches its limit.
 		spread, ownConnection bool
@@ -51,11 +51,11 @@ func TestWaitingCallersLeaveSpaceForTheirCompletion(t *testing.T) {
 		"node":            {limit: "gateway.InFlight", limits: smallCalls},
 		"fair share":      {limit: "gateway.InFlight", limits: smallCalls, tokens: two},
 		"leader":          {limit: "gateway.InFlight", limits: smallCalls, spread: true},
-		"bytes": {limit: "gateway.InFlightBytes", payload: 60 << 10, limits: func(l *apilimits.Limits) {
+		"bytes": {limit: "gateway.InFlightBytes", payload: 60 << 10, limits: func(l *rpc.Limits) {
 			l.Command, l.Message, l.InFlightBytes = 64<<10, 128<<10, 512<<10
 		}},
-		"streams of a connection": {limit: "gateway.ConnectionStreams", limits: func(l *apilimits.Limits) { l.ConnectionStreams = 16 }},
-		"connections":             {limit: "gateway.Connections", limits: func(l *apilimits.Limits) { l.Connections = 8 }, ownConnection: true},
+		"streams of a connection": {limit: "gateway.ConnectionStreams", limits: func(l *rpc.Limits) { l.ConnectionStreams = 16 }},
+		"connections":             {limit: "gateway.Connections", limits: func(l *rpc.Limits) { l.Connections = 8 }, ownConnection: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -104,7 +104,7 @@ func TestWaitingCallersLeaveSpaceForTheirCompletion(t *testing.T) {
 					t.Fatalf("caller %d: %v, with the details %v", i, err, details)
 				}
 				if tt.ownConnection { // a closed connection counts until the server notices
-					wait.Until(t, "the end of a connection", func() bool { return c.servers[node].Connections().Stats().Clients <= waits })
+					testutil.WaitUntil(t, "the end of a connection", func() bool { return c.servers[node].Connections().Stats().Clients <= waits })
 				}
 			}
 			if err := call("n1", "approve"); err != nil || waits < 2 {
@@ -119,7 +119,7 @@ func TestWaitingCommandsLeaveSpaceOnTheirStream(t *testing.T) {
 	const window = 4
 	c := start(t, setup{
 		hosts: map[string]route.Executor{"n1": deferring(make(chan error, 2*window))}, leader: "n1",
-		limits: func(l *apilimits.Limits) { l.StreamInFlight = window },
+		limits: func(l *rpc.Limits) { l.StreamInFlight = window },
 	})
 	stream, err := c.client("n1").SubmitStream(ctx(t))
 	must(t, err)

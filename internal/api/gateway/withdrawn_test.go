@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
 	"writ/internal/api/route"
@@ -64,7 +64,7 @@ func TestNoAnswerAfterTheTokenIsGone(t *testing.T) {
 				must(t, creds.Use([]byte(fullToken)))
 				err := firstAnswer(t, conn, m)
 				permission, _ := auth.PermissionOf(pathOf(m))
-				unknown := entity.ReasonOf(grpcerr.FromStatus(t.Context(), err, true)) == entity.OutcomeUnknown
+				unknown := entity.ReasonOf(rpc.FromStatus(t.Context(), err, true)) == entity.OutcomeUnknown
 				switch {
 				case tt.answered != (err == nil), err != nil && !strings.Contains(err.Error(), "token") && !strings.Contains(err.Error(), "operators"):
 					t.Errorf("%s: %v", m.FullName(), err)

@@ -15,7 +15,7 @@ import (
 	"writ/actors/apps/stored"
 	"writ/actors/entity"
 	"writ/base/entityext"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -60,7 +60,7 @@ func (a *API) outcomeOf(kind string, as encoding, res *writv1.SubmitResponse) ou
 	if at := res.GetAcceptedAt(); at != nil {
 		o.AcceptedAt = at.AsTime()
 	}
-	if r := grpcerr.RejectionOf(res); r != nil {
+	if r := rpc.RejectionOf(res); r != nil {
 		o.Executed, o.Rejected, o.Reason, o.Detail, o.Metadata = "no", true, r.Reason, r.Message, r.Details()
 		if entity.Unfinished(r.Reason) {
 			o.Executed = "unknown"
@@ -171,7 +171,7 @@ func refusalOf(r *http.Request, err error) error {
 // problemOf returns an error as a gRPC client would see it. It converts the error to a gRPC status and back,
 // which truncates long texts and adds the default retry delay.
 func problemOf(err error) *entity.Error {
-	e, ok := errors.AsType[*entity.Error](grpcerr.FromStatus(context.Background(), grpcerr.ToStatus(err), true))
+	e, ok := errors.AsType[*entity.Error](rpc.FromStatus(context.Background(), rpc.ToStatus(err), true))
 	if !ok || entity.ReasonOf(err) == "" {
 		return entity.Errorf(entity.OutcomeUnknown, "the call ended before its outcome was known: retry with the same key")
 	}
@@ -185,7 +185,7 @@ func refuse(w http.ResponseWriter, err error) {
 		status = exact.status
 	}
 	// Only the retry of a command that may have been executed expects a tenant.
-	if _, ok := errors.AsType[unansweredError](err); ok || e.Details[grpcerr.ExpectedTenantDetail] != "" {
+	if _, ok := errors.AsType[unansweredError](err); ok || e.Details[rpc.ExpectedTenantDetail] != "" {
 		executed = "unknown"
 	}
 	if e.RetryAfter > 0 {

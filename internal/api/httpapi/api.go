@@ -12,8 +12,8 @@ import (
 
 	"writ/actors/apps/remote"
 	"writ/actors/entity"
-	"writ/base/apilimits"
-	"writ/base/pause"
+	"writ/base/rpc"
+	"writ/base/syncutil"
 	"writ/base/workerproto"
 	"writ/internal/api/auth"
 	"writ/internal/api/gate"
@@ -41,7 +41,7 @@ type Config struct {
 	Service  *gateway.EntityService
 	Catalog  *gateway.CatalogService
 	Registry *entity.Registry
-	Limits   apilimits.Limits
+	Limits   rpc.Limits
 	Browsers Browsers
 	// Console serves / and /console/; it may be nil.
 	Console http.Handler
@@ -225,7 +225,7 @@ func (a *API) Drain(ctx context.Context, breakOff func()) {
 	defer done()
 	defer context.AfterFunc(ctx, func() {
 		a.interrupt()
-		if pause.For(drained, answerGrace) {
+		if syncutil.Sleep(drained, answerGrace) {
 			breakOff()
 		}
 	})()

@@ -11,7 +11,7 @@ import (
 
 	"writ/actors/account"
 	"writ/actors/entity"
-	"writ/base/apilimits"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
 	"writ/internal/api/httpapi"
@@ -39,7 +39,7 @@ func TestUnknownIsSaidToBeUnknown(t *testing.T) {
 		t.Fatal(err)
 	}
 	service, err := gateway.NewEntityService(gateway.EntityConfig{
-		Registry: registry, Credentials: auth.OpenCredentials(), Limits: apilimits.DefaultLimits(), Logger: slog.New(slog.DiscardHandler),
+		Registry: registry, Credentials: auth.OpenCredentials(), Limits: rpc.DefaultLimits(), Logger: slog.New(slog.DiscardHandler),
 		Forwarder: leader{
 			"o|l/d": entity.Errorf(entity.Expired, "forgotten"), "lost": entity.Errorf(entity.OutcomeUnknown, "lost"),
 			"late": context.DeadlineExceeded, "bug": errors.New("internals"),
@@ -48,7 +48,7 @@ func TestUnknownIsSaidToBeUnknown(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server := httpapi.New(httpapi.Config{Service: service, Registry: registry, Limits: apilimits.DefaultLimits()}).Server(httpapi.Port{Commands: true})
+	server := httpapi.New(httpapi.Config{Service: service, Registry: registry, Limits: rpc.DefaultLimits()}).Server(httpapi.Port{Commands: true})
 	for path, status := range map[string]int{
 		"a/Deposit?no_wait=true": 409, "o|l%2Fd/Deposit": 410, "lost/Deposit": 504, "late/Deposit": 504, "bug/Deposit": 504,
 		"a/Deposit/cancel": 503, "a/Deposit/outcome": 405,

@@ -11,9 +11,9 @@ import (
 
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"writ/actors/apps/stored"
 	"writ/actors/entity"
-	"writ/base/catalogjson"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -140,10 +140,10 @@ func (s search) selection() *writv1.Selection {
 	return sel
 }
 
-func (a *API) entitiesJSON(s search, list []*writv1.Entity) []catalogjson.Entity {
-	entities := make([]catalogjson.Entity, len(list))
+func (a *API) entitiesJSON(s search, list []*writv1.Entity) []stored.Entity {
+	entities := make([]stored.Entity, len(list))
 	for i, e := range list {
-		entities[i] = catalogjson.Entity{ID: e.GetId(), Version: e.GetVersion(), Deleted: e.GetDeleted(), IndexValue: e.GetIndexValue(), State: a.encoded(s.kind, s.encoding(), e.GetState())}
+		entities[i] = stored.Entity{ID: e.GetId(), Version: e.GetVersion(), Deleted: e.GetDeleted(), IndexValue: e.GetIndexValue(), State: a.encoded(s.kind, s.encoding(), e.GetState())}
 	}
 	return entities
 }
@@ -152,23 +152,23 @@ func (a *API) list(w http.ResponseWriter, r *http.Request, s search) error {
 	res, err := a.cfg.Catalog.List(r.Context(), &writv1.ListRequest{
 		Selection: s.selection(), Consistency: s.consistency(), States: s.flag("states"), PageSize: s.number("page_size"), PageToken: s.Get("page_token"),
 	})
-	return found(w, r, err, catalogjson.Page{
+	return found(w, r, err, stored.Page{
 		Entities: a.entitiesJSON(s, res.GetEntities()), Next: res.GetNextPageToken(), Age: res.GetAge().AsDuration().Seconds(), Unindexed: res.GetUnindexed(),
 	})
 }
 
 func (a *API) countEntities(w http.ResponseWriter, r *http.Request, s search) error {
 	res, err := a.cfg.Catalog.Count(r.Context(), &writv1.CountRequest{Selection: s.selection(), Consistency: s.consistency()})
-	return found(w, r, err, catalogjson.Count{Count: res.GetCount(), Age: res.GetAge().AsDuration().Seconds(), Unindexed: res.GetUnindexed()})
+	return found(w, r, err, stored.Count{Count: res.GetCount(), Age: res.GetAge().AsDuration().Seconds(), Unindexed: res.GetUnindexed()})
 }
 
 func (a *API) show(w http.ResponseWriter, r *http.Request, s search) error {
 	res, err := a.cfg.Catalog.Show(r.Context(), &writv1.ShowRequest{
 		Entity: &writv1.EntityRef{Kind: s.kind, Id: s.Get("id")}, Consistency: s.consistency(), Limit: s.number("limit"),
-		Table: s.Get("table"), TableFrom: catalogjson.ParseKey(s.Get("table_from")),
+		Table: s.Get("table"), TableFrom: stored.ParseKey(s.Get("table_from")),
 	})
-	h := catalogjson.HistoryOf(res, a.messageJSON(s.kind, res.GetEntity().GetState()))
-	h.Entries = catalogjson.EntriesOf(res, func(value *anypb.Any) any { return a.messageJSON(s.kind, value) })
+	h := stored.CommandHistoryOf(res, a.messageJSON(s.kind, res.GetEntity().GetState()))
+	h.Entries = stored.EntriesOf(res, func(value *anypb.Any) any { return a.messageJSON(s.kind, value) })
 	return found(w, r, err, h)
 }
 
@@ -179,5 +179,5 @@ func found(w http.ResponseWriter, r *http.Request, err error, answer any) error 
 	case r.Context().Err() != nil:
 		return entity.Errorf(entity.NotExecuted, "no answer came within %v: retry, or ask for less", callTimeout)
 	}
-	return grpcerr.FromStatus(r.Context(), err, true)
+	return rpc.FromStatus(r.Context(), err, true)
 }

@@ -4,8 +4,8 @@ import (
 	"net/http"
 	"strconv"
 
+	"writ/actors/apps/stored"
 	"writ/actors/entity"
-	"writ/base/catalogjson"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -14,9 +14,9 @@ func (a *API) journal(w http.ResponseWriter, r *http.Request, s search) error {
 	res, err := a.cfg.Catalog.ReadJournal(r.Context(), &writv1.ReadJournalRequest{
 		Entity: &writv1.EntityRef{Kind: s.kind, Id: s.Get("id")}, Journal: s.Get("journal"), Cursor: s.Get("cursor"), FromSequence: from, PageSize: s.number("page_size"),
 	})
-	page := catalogjson.JournalPage{Entries: []catalogjson.JournalEntry{}, Cursor: res.GetCursor(), First: res.GetFirstSequence(), Last: res.GetLastSequence()}
+	page := stored.JournalPage{Entries: []stored.JournalEntry{}, Cursor: res.GetCursor(), First: res.GetFirstSequence(), Last: res.GetLastSequence()}
 	for _, e := range res.GetEntries() {
-		page.Entries = append(page.Entries, catalogjson.JournalEntry{
+		page.Entries = append(page.Entries, stored.JournalEntry{
 			Sequence: e.GetSequence(), Time: e.GetTime().AsTime(), Version: e.GetVersion(), Event: a.encoded(s.kind, s.encoding(), e.GetEvent()), Cursor: e.GetCursor(),
 		})
 	}
@@ -25,7 +25,7 @@ func (a *API) journal(w http.ResponseWriter, r *http.Request, s search) error {
 
 func (a *API) projection(w http.ResponseWriter, r *http.Request, s search) error {
 	res, err := a.cfg.Catalog.GetProjection(r.Context(), &writv1.GetProjectionRequest{Kind: s.kind})
-	return found(w, r, err, catalogjson.ProjectionOf(res))
+	return found(w, r, err, stored.ProjectionOf(res))
 }
 
 // offered reports whether the route applies to a kind. The journal route needs a kind with a journal, and the

@@ -4,8 +4,8 @@ import (
 	"reflect"
 	"strings"
 
+	"writ/actors/apps/stored"
 	"writ/actors/entity"
-	"writ/base/catalogjson"
 )
 
 // kindOperation describes a route of a whole kind.
@@ -22,8 +22,8 @@ func (s schemas) kindOperation(def *entity.Definition, rt kindRoute) object {
 		parameters = append(parameters, object{"name": "Last-Event-ID", "in": "header", "schema": typed("string"), "description": "Resume after the event with this id."})
 	}
 	answer := object{
-		"list": catalogjson.Page{}, "count": catalogjson.Count{}, "show": catalogjson.History{}, "watch": catalogjson.Changes{},
-		"journal": catalogjson.JournalPage{}, "projection": catalogjson.Projection{},
+		"list": stored.Page{}, "count": stored.Count{}, "show": stored.CommandHistory{}, "watch": stored.Changes{},
+		"journal": stored.JournalPage{}, "projection": stored.Projection{},
 	}[rt.name]
 	media, text := plainJSON, "The answer."
 	if rt.name == "watch" {

@@ -15,7 +15,7 @@ import (
 
 	"writ/actors/account"
 	"writ/actors/entity"
-	"writ/base/apilimits"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
 	"writ/internal/api/httpapi"
@@ -44,10 +44,10 @@ func TestRefusalsReachASimpleClient(t *testing.T) {
 	credentials, err := auth.ParseCredentials([]byte(`{"token": "a"}`))
 	check(err)
 	service, err := gateway.NewEntityService(gateway.EntityConfig{
-		Registry: registry, Credentials: credentials, Limits: apilimits.DefaultLimits(), Logger: slog.New(slog.DiscardHandler), Forwarder: revoker{credentials},
+		Registry: registry, Credentials: credentials, Limits: rpc.DefaultLimits(), Logger: slog.New(slog.DiscardHandler), Forwarder: revoker{credentials},
 	})
 	check(err)
-	server := httptest.NewServer(httpapi.New(httpapi.Config{Service: service, Registry: registry, Limits: apilimits.DefaultLimits()}).Server(httpapi.Port{Commands: true}).Handler)
+	server := httptest.NewServer(httpapi.New(httpapi.Config{Service: service, Registry: registry, Limits: rpc.DefaultLimits()}).Server(httpapi.Port{Commands: true}).Handler)
 	defer server.Close()
 	for _, tt := range []struct{ body, reason string }{{strings.Repeat(" ", 30<<20), "TOO_LARGE"}, {"{}", "OUTCOME_UNKNOWN"}} {
 		conn, err := net.Dial("tcp", server.Listener.Addr().String())

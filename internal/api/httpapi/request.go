@@ -20,7 +20,7 @@ import (
 	"writ/actors/entity"
 	"writ/base/commandjson"
 	"writ/base/entityext"
-	"writ/base/header"
+	"writ/base/rpc"
 )
 
 const keyHeader = "Idempotency-Key"
@@ -47,7 +47,7 @@ func keyOf(h http.Header, optional bool) (string, error) {
 		return "", entity.Errorf(entity.Invalid, "the %s is %s, as JavaScript sends a variable without a value; if that is the key, put it in quotation marks", keyHeader, key)
 	case strings.HasPrefix(key, `"`) && quoted.MatchString(key):
 		key = unescaper.Replace(key[1 : len(key)-1])
-	case header.Folded(key):
+	case rpc.IsFolded(key):
 		// Refuse a value that looks like repeated headers joined with commas. Otherwise a retry whose header
 		// was added twice would have a different key, and would be executed as a new command.
 		return "", entity.Errorf(entity.Invalid, `the %[1]s repeats a value, separated by commas, as if several equal headers had been joined: `+

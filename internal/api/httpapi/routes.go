@@ -13,7 +13,7 @@ import (
 	"writ/actors/entity"
 	"writ/base/commandjson"
 	"writ/base/entityext"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
 	writv1 "writ/proto/writ/v1"
@@ -252,7 +252,7 @@ func (a *API) submit(w http.ResponseWriter, r *http.Request, c *call) error {
 	if res.GetReplayed() {
 		w.Header().Set(replayedHeader, "true")
 	}
-	if rejection := grpcerr.RejectionOf(res); rejection != nil {
+	if rejection := rpc.RejectionOf(res); rejection != nil {
 		writeProblem(w, rejectionStatus(rejection), a.outcomeOf(c.entity.GetKind(), c.encoding, res))
 		return nil
 	}
@@ -272,7 +272,7 @@ func (a *API) read(w http.ResponseWriter, r *http.Request, c *call) (err error) 
 	}
 	res, err := a.cfg.Service.Read(r.Context(), req)
 	if err != nil {
-		return grpcerr.FromStatus(r.Context(), err, true)
+		return rpc.FromStatus(r.Context(), err, true)
 	}
 	answer := reading{State: new(a.encoded(c.entity.GetKind(), c.encoding, res.GetState())), Version: res.GetVersion()}
 	if c.handler != nil {
@@ -298,7 +298,7 @@ func (a *API) ask(ctx context.Context, w http.ResponseWriter, c *call, ask func(
 		Entity: c.entity, IdempotencyKey: c.key, CommandType: c.message, IssuedAt: c.issuedAt,
 	})
 	if err != nil {
-		return c.refused(grpcerr.FromStatus(ctx, err, true))
+		return c.refused(rpc.FromStatus(ctx, err, true))
 	}
 	// Unless the key has an outcome or was cancelled, answer that it is unknown whether the command was
 	// executed. A command with this key may still be in transit.

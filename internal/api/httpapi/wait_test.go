@@ -13,7 +13,7 @@ import (
 
 	"writ/actors/account"
 	"writ/actors/entity"
-	"writ/base/apilimits"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
 	"writ/internal/api/httpapi"
@@ -38,13 +38,13 @@ func serveWaiter(t *testing.T, w waiter) (api *httpapi.API, server *http.Server,
 		t.Fatal(err)
 	}
 	service, err := gateway.NewEntityService(gateway.EntityConfig{
-		Registry: registry, Credentials: auth.OpenCredentials(), Limits: apilimits.DefaultLimits(),
+		Registry: registry, Credentials: auth.OpenCredentials(), Limits: rpc.DefaultLimits(),
 		Logger: slog.New(slog.DiscardHandler), Forwarder: w,
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	api = httpapi.New(httpapi.Config{Service: service, Registry: registry, Limits: apilimits.DefaultLimits()})
+	api = httpapi.New(httpapi.Config{Service: service, Registry: registry, Limits: rpc.DefaultLimits()})
 	ts := httptest.NewUnstartedServer(nil)
 	ts.Config = api.Server(httpapi.Port{Commands: true})
 	ts.Start()

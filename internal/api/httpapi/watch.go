@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"writ/actors/apps/stored"
 	"writ/actors/entity"
-	"writ/base/catalogjson"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -42,7 +42,7 @@ func (a *API) watch(w http.ResponseWriter, r *http.Request, s search) error {
 	}
 	req := &writv1.WatchRequest{Kind: s.kind, Id: s.Get("id"), Cursor: cmp.Or(r.Header.Get("Last-Event-ID"), s.Get("cursor")), Existing: s.flag("existing")}
 	err := a.cfg.Catalog.Changes(ctx, req, func(batch *writv1.WatchResponse) error {
-		return event("id: "+batch.GetCursor(), catalogjson.Changes{Entities: a.entitiesJSON(s, batch.GetEntities()), Cursor: batch.GetCursor(), CaughtUp: batch.GetCaughtUp()})
+		return event("id: "+batch.GetCursor(), stored.Changes{Entities: a.entitiesJSON(s, batch.GetEntities()), Cursor: batch.GetCursor(), CaughtUp: batch.GetCaughtUp()})
 	})
 	if !begun {
 		return err

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/base/plaintext"
+	"writ/base/credential"
 )
 
 // DefaultNodeName is the DNS name that a certificate must have to identify a node.
@@ -43,7 +43,7 @@ type Config struct {
 func (c Config) checkExposure() error {
 	exposed := slices.DeleteFunc(slices.Clone(c.Listeners), func(address string) bool {
 		host, _, err := net.SplitHostPort(address)
-		return err != nil || plaintext.IsLoopback(host) // the caller reports a malformed address
+		return err != nil || credential.IsLoopback(host) // the caller reports a malformed address
 	})
 	var lacking []string
 	if c.TLS.Cert == "" {

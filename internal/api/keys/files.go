@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/base/configfile"
+	"writ/base/textutil"
 )
 
 // settle is how long the content of a modified file must stay the same before it is loaded, so that a
@@ -76,7 +76,7 @@ func (f *files) read() (contents [][]byte, err error) {
 			contents = append(contents, f.used[i])
 			continue
 		}
-		content, err := configfile.Read(path)
+		content, err := textutil.ReadFile(path)
 		if err != nil {
 			return nil, err
 		}

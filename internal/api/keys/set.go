@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"writ/base/longlock"
-	"writ/base/plural"
+	"writ/base/syncutil"
+	"writ/base/textutil"
 	"writ/internal/api/auth"
 	"writ/internal/api/tlsnet"
 	nodev1 "writ/proto/writ/node/v1"
@@ -27,7 +27,7 @@ type Set struct {
 	renewed func(ring [][]byte)
 	changed chan struct{} // has capacity 1; signalled when files change
 
-	mu    longlock.Mutex // Reload holds it while changed files settle
+	mu    syncutil.LongMutex // Reload holds it while changed files settle
 	files []*files
 	ring  [][]byte
 	// These are the look-alike tenants and the warnings that were logged last.
@@ -128,7 +128,7 @@ func (s *Set) expiring() (warnings []string) {
 		}
 		when := "has expired at"
 		if left := c.End.Sub(now); left > 0 {
-			when = "expires within " + plural.Count(int(left/(24*time.Hour))+1, "day") + ", at"
+			when = "expires within " + textutil.Count(int(left/(24*time.Hour))+1, "day") + ", at"
 		}
 		warnings = append(warnings, fmt.Sprintf("%s %s %s: %s, see docs/operate/security.md#rotate", whose, when, c.End.UTC().Format(time.RFC3339), fix))
 	}

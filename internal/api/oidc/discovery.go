@@ -15,9 +15,9 @@ import (
 
 	"github.com/go-jose/go-jose/v4/json"
 
-	"writ/base/bearer"
-	"writ/base/configfile"
+	"writ/base/credential"
 	"writ/base/socket"
+	"writ/base/textutil"
 )
 
 const (
@@ -103,7 +103,7 @@ func (s Source) newClient() (client, error) {
 		DisableKeepAlives: true, MaxResponseHeaderBytes: maxDocumentBytes,
 	}}
 	if s.CAFile != "" {
-		certificates, err := configfile.Read(s.CAFile)
+		certificates, err := textutil.ReadFile(s.CAFile)
 		if err != nil {
 			return c, fmt.Errorf(`"ca_file": %w`, err)
 		}
@@ -113,11 +113,11 @@ func (s Source) newClient() (client, error) {
 		}
 	}
 	if s.TokenFile != "" {
-		token, err := configfile.Read(s.TokenFile)
+		token, err := textutil.ReadFile(s.TokenFile)
 		if err != nil {
 			return c, fmt.Errorf(`"token_file": %w`, err)
 		}
-		if c.token, err = bearer.Clean(s.TokenFile, string(token)); err != nil {
+		if c.token, err = credential.CleanToken(s.TokenFile, string(token)); err != nil {
 			return c, fmt.Errorf(`"token_file": %w`, err)
 		}
 	}

@@ -14,8 +14,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/base/configfile"
-	"writ/base/durable"
+	"writ/base/system"
+	"writ/base/textutil"
 )
 
 const (
@@ -73,7 +73,7 @@ func NewKeySet(cfg Config) *KeySet {
 }
 
 func (k *KeySet) load() error {
-	content, err := configfile.Read(k.cfg.File)
+	content, err := textutil.ReadFile(k.cfg.File)
 	if err != nil {
 		return err
 	}
@@ -92,7 +92,7 @@ func (k *KeySet) save(r record) error {
 		err = os.MkdirAll(filepath.Dir(k.cfg.File), 0o700)
 	}
 	if err == nil {
-		err = durable.WriteFile(k.cfg.File, content, 0o600)
+		err = system.WriteFileSynced(k.cfg.File, content, 0o600)
 	}
 	if err != nil {
 		return fmt.Errorf("the keys are in use, but cannot be saved for a restart: %w", err)

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -56,7 +56,7 @@ func (p *Peers) DeliverBatch(ctx context.Context, node string, req *nodev1.Deliv
 }
 
 func laneError(ctx context.Context, a *nodev1.LaneAnswer) error {
-	return grpcerr.FromStatus(ctx, status.ErrorProto(a.GetTrouble()), true)
+	return rpc.FromStatus(ctx, status.ErrorProto(a.GetTrouble()), true)
 }
 
 func (p *Peers) deliver(ctx context.Context, node string, req *nodev1.DeliverBatchRequest, take func(*nodev1.LaneAnswer)) error {

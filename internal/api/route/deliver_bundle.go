@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/grpc/status"
 
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -72,7 +72,7 @@ func (b *bundled) await(ctx context.Context, answered Answered) error {
 				answered(int(a.GetLane()), a.GetAnswer(), laneError(ctx, a))
 			}
 		case <-ctx.Done():
-			return grpcerr.FromStatus(ctx, status.FromContextError(ctx.Err()).Err(), true)
+			return rpc.FromStatus(ctx, status.FromContextError(ctx.Err()).Err(), true)
 		}
 	}
 }

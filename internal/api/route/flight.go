@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 )
 
 // DefaultSupersededGrace is how long to keep waiting for a node's response
@@ -22,15 +22,15 @@ type flight struct {
 }
 
 // supersededError wraps the OUTCOME_UNKNOWN error of a call that was cancelled because the called node no
-// longer leads the shard. It also matches grpcerr.ErrSuperseded.
+// longer leads the shard. It also matches rpc.ErrSuperseded.
 type supersededError struct{ unknown error }
 
 func (e *supersededError) Error() string   { return e.unknown.Error() }
-func (e *supersededError) Unwrap() []error { return []error{e.unknown, grpcerr.ErrSuperseded} }
+func (e *supersededError) Unwrap() []error { return []error{e.unknown, rpc.ErrSuperseded} }
 
 // unlessSuperseded wraps a sender so that it cancels a call if the target node loses the leadership and does
 // not answer in time. The error is then NOT_EXECUTED if nothing was sent. Otherwise it is OUTCOME_UNKNOWN,
-// and also matches grpcerr.ErrSuperseded.
+// and also matches rpc.ErrSuperseded.
 func unlessSuperseded[Resp any](r *Router, send sender[Resp]) sender[Resp] {
 	return func(ctx context.Context, at candidate) (Resp, error) {
 		if at.node == r.cfg.Node {
@@ -42,7 +42,7 @@ func unlessSuperseded[Resp any](r *Router, send sender[Resp]) sender[Resp] {
 		r.register(f)
 		defer r.unregister(f)
 		resp, err := send(own, at)
-		if entity.ReasonOf(err) == entity.OutcomeUnknown && errors.Is(context.Cause(own), grpcerr.ErrSuperseded) {
+		if entity.ReasonOf(err) == entity.OutcomeUnknown && errors.Is(context.Cause(own), rpc.ErrSuperseded) {
 			err = &supersededError{err}
 		}
 		return resp, err
@@ -78,6 +78,6 @@ func (r *Router) supersede(f *flight) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if _, flies := r.flights[f]; flies && f.timer == nil {
-		f.timer = time.AfterFunc(r.cfg.SupersededGrace, func() { f.cancel(grpcerr.ErrSuperseded) })
+		f.timer = time.AfterFunc(r.cfg.SupersededGrace, func() { f.cancel(rpc.ErrSuperseded) })
 	}
 }

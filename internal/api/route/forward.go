@@ -9,17 +9,16 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
-	"writ/base/mux"
+	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
 
 // forwardStream is the stream on which this node forwards commands or reads to one other node.
-type forwardStream = mux.Client[*nodev1.ForwardRequest, *nodev1.ForwardStreamResponse]
+type forwardStream = rpc.Mux[*nodev1.ForwardRequest, *nodev1.ForwardStreamResponse]
 
 func newForwardStream(conn *grpc.ClientConn) *forwardStream {
-	return mux.New(mux.Config[*nodev1.ForwardRequest, *nodev1.ForwardStreamResponse]{
+	return rpc.NewMux(rpc.MuxConfig[*nodev1.ForwardRequest, *nodev1.ForwardStreamResponse]{
 		Open: func(ctx context.Context) (grpc.ClientStream, error) {
 			return nodev1.NewForwardServiceClient(conn).ForwardStream(ctx)
 		},
@@ -61,11 +60,11 @@ func (p *Peers) forward(ctx context.Context, node string, req *nodev1.ForwardReq
 		return nil, err
 	}
 	defer p.pool.release(l)
-	if resp, sendStatus, err := l.stream.Call(ctx, req); sendStatus == mux.Sent && (class != reads || !mux.IsTooLarge(resp.GetError())) {
+	if resp, sendStatus, err := l.stream.Call(ctx, req); sendStatus == rpc.Sent && (class != reads || !rpc.IsTooLarge(resp.GetError())) {
 		if resp.GetError() != nil {
 			err = status.ErrorProto(resp.GetError())
 		}
-		return resp.GetAnswer(), grpcerr.FromStatus(ctx, err, true)
+		return resp.GetAnswer(), rpc.FromStatus(ctx, err, true)
 	}
 	resp, err := invoke(ctx, p.pool, node, class, req, nodev1.NodeServiceClient.Forward)
 	// An overloaded node needs the stream most, because calls on it cost less.

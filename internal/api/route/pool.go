@@ -15,9 +15,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"writ/actors/entity"
-	"writ/base/apilimits"
-	"writ/base/dial"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	"writ/base/socket"
 	"writ/internal/api/auth"
 	"writ/internal/api/mesh"
@@ -71,7 +69,7 @@ type PoolConfig struct {
 	Network *tlsnet.Network
 	// Secret is sent with every call. It may be nil.
 	Secret *auth.NodeSecret
-	Limits apilimits.Limits
+	Limits rpc.Limits
 }
 
 // Pool keeps one connection for each kind of traffic to each node that was called. It is
@@ -81,7 +79,7 @@ type Pool struct {
 	addresses Addresses
 	network   *tlsnet.Network
 	mesh      *mesh.Mesh
-	open      dial.Func // by the mesh's current path
+	open      rpc.DialFunc // by the mesh's current path
 	options   []grpc.DialOption
 	names     socket.Resolver
 
@@ -123,10 +121,10 @@ func NewPool(cfg PoolConfig) (*Pool, error) {
 		grpc.WithNoProxy(),
 		grpc.WithDisableRetry(), // the router decides what is safe to repeat
 		grpc.WithDisableServiceConfig(),
-		dial.RecordSent(),
-		grpc.WithMaxHeaderListSize(apilimits.MaxHeaderBytes),
-		grpc.WithStaticStreamWindowSize(apilimits.StreamWindow),
-		grpc.WithStaticConnWindowSize(apilimits.ConnectionWindow),
+		rpc.RecordSent(),
+		grpc.WithMaxHeaderListSize(rpc.MaxHeaderBytes),
+		grpc.WithStaticStreamWindowSize(rpc.StreamWindow),
+		grpc.WithStaticConnWindowSize(rpc.ConnectionWindow),
 		grpc.WithDefaultCallOptions(
 			grpc.MaxCallRecvMsgSize(cfg.Limits.Message),
 			grpc.MaxCallSendMsgSize(cfg.Limits.Message),
@@ -194,14 +192,14 @@ func (p *Pool) retire(which func(*link) bool, abort bool) {
 func (p *Pool) acquire(node string, t traffic) (*link, error) {
 	address, ok := p.addresses.Address(node)
 	if !ok {
-		return nil, entity.Errorf(entity.NotExecuted, "the address of node %s is not known here", grpcerr.Short(node, 64))
+		return nil, entity.Errorf(entity.NotExecuted, "the address of node %s is not known here", rpc.ShortText(node, 64))
 	}
 	l, old, err := p.use(linkKey{node, t}, address)
 	if old != nil {
 		_ = old.close() // it has no users
 	}
 	if err != nil {
-		return nil, entity.Errorf(entity.NotExecuted, "connect to node %s: %s", grpcerr.Short(node, 64), err)
+		return nil, entity.Errorf(entity.NotExecuted, "connect to node %s: %s", rpc.ShortText(node, 64), err)
 	}
 	return l, nil
 }
@@ -247,8 +245,8 @@ func (p *Pool) Connect(address string) (*grpc.ClientConn, error) {
 	return p.connect(address, p.open)
 }
 
-func (p *Pool) connect(address string, open dial.Func) (*grpc.ClientConn, error) {
-	patience := &dial.Patience{Wait: connectWait}
+func (p *Pool) connect(address string, open rpc.DialFunc) (*grpc.ClientConn, error) {
+	patience := &rpc.Patience{Wait: connectWait}
 	redial := backoff.Config{BaseDelay: minRedialDelay, Multiplier: redialFactor, Jitter: redialJitter, MaxDelay: maxRedialDelay}
 	dialer := grpc.WithContextDialer(patience.Dialer(open, pingTimeout))
 	return grpc.NewClient("passthrough:///"+address, slices.Concat(p.options, patience.Options(redial), []grpc.DialOption{dialer})...)

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
-	"writ/base/apilimits"
+	"writ/base/rpc"
 	"writ/base/socket"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/virtual"
@@ -74,7 +74,7 @@ func TestPassedOnCallsEndWithTheMachine(t *testing.T) {
 				nodev1.RegisterAdminServiceServer(server, n)
 				go func() { _ = server.Serve(listener) }()
 				defer server.Stop()
-				pool, err := NewPool(PoolConfig{Addresses: struct{ Addresses }{}, Limits: apilimits.DefaultLimits()})
+				pool, err := NewPool(PoolConfig{Addresses: struct{ Addresses }{}, Limits: rpc.DefaultLimits()})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -121,7 +121,7 @@ func testNodeIsCalledOverASlowLink(t *testing.T) {
 		t.Fatal(err)
 	}
 	go func() { _ = server.Serve(listener) }()
-	pool, err := NewPool(PoolConfig{Addresses: addressBook{"leader": listener.Addr().String()}, Limits: apilimits.DefaultLimits()})
+	pool, err := NewPool(PoolConfig{Addresses: addressBook{"leader": listener.Addr().String()}, Limits: rpc.DefaultLimits()})
 	if err == nil {
 		_, err = (&triangle{caller: pool}).submit(t.Context(), nil)
 	}

@@ -11,8 +11,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
-	"writ/base/retrybudget"
+	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding"
@@ -89,7 +88,7 @@ type RouterConfig struct {
 // concurrent use.
 type Router struct {
 	cfg     RouterConfig
-	retries retrybudget.Budget
+	retries rpc.RetryBudget
 
 	mu      sync.Mutex
 	changed chan struct{} // closed by Wake
@@ -165,7 +164,7 @@ func (r *Router) Route(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1
 		return anyReplica(ctx, r, ref, send)
 	}
 	resp, err := toLeader(ctx, r, ref, r.cfg.LeaderWait, send)
-	if errors.Is(err, grpcerr.ErrSuperseded) && safeToRepeatLate(req) {
+	if errors.Is(err, rpc.ErrSuperseded) && safeToRepeatLate(req) {
 		if again, refused := toLeader(ctx, r, ref, r.cfg.LeaderWait, send); refused == nil {
 			return again, nil
 		}

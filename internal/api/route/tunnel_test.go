@@ -12,8 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
-	"writ/base/apilimits"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	"writ/internal/api/mesh"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -63,7 +62,7 @@ func newTriangle(t *testing.T, leader *echoLeader, middleHasTunnels bool) *trian
 	nodev1.RegisterNodeServiceServer(far, leader)
 	book["leader"] = listen(t, far)
 	newPool := func() *Pool {
-		pool, err := NewPool(PoolConfig{Addresses: book, Limits: apilimits.DefaultLimits(), Peers: func() []mesh.Peer { return []mesh.Peer{{Name: "leader", GRPC: book["leader"]}} }})
+		pool, err := NewPool(PoolConfig{Addresses: book, Limits: rpc.DefaultLimits(), Peers: func() []mesh.Peer { return []mesh.Peer{{Name: "leader", GRPC: book["leader"]}} }})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -148,7 +147,7 @@ type refusingMesh struct {
 }
 
 func (m refusingMesh) Tunnel(grpc.BidiStreamingServer[nodev1.TunnelFrame, nodev1.TunnelFrame]) error {
-	return grpcerr.ToStatus(entity.Errorf(m.reason, "no tunnel"))
+	return rpc.ToStatus(entity.Errorf(m.reason, "no tunnel"))
 }
 
 func TestRefusedTunnelIsNotThePeersAnswer(t *testing.T) {

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	"writ/internal/api/wrongport"
 )
 
 // Port identifies one of a node's listening ports. Who may connect depends on the port.
@@ -90,7 +88,7 @@ func (c *conn) accept(port Port) error {
 	case !c.network.optional:
 		if port == GRPC {
 			_ = c.SetDeadline(time.Now().Add(time.Second))
-			refused := wrongport.Guard(c.wire)
+			refused := GuardAgainstHTTP1(c.wire)
 			_, _ = io.WriteString(refused, goAway)
 			// Read the client's bytes first. Closing with unread bytes could reset the connection before the
 			// client has received the frame.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"writ/actors/sink"
-	"writ/base/lineage"
+	"writ/base/metastate"
 	"writ/base/problem"
 	"writ/internal/services/guarantee"
 	nodev1 "writ/proto/writ/node/v1"
@@ -98,7 +98,7 @@ func lagProblems(s guarantee.ObservedShard) (list []*writv1.Problem) {
 func metaProblems(state *nodev1.MetaState, now time.Time) []*writv1.Problem {
 	list := problem.Pauses(state)
 	age := func(nanos int64) time.Duration { return now.Sub(time.Unix(0, nanos)).Round(time.Second) }
-	if lineage.TimersHeld(lineage.Latest(state)) {
+	if metastate.TimersHeld(metastate.LatestRestore(state)) {
 		list = append(list, problem.New(problem.TimersHeld, nil, "no timer fires until the restored cluster is resumed, and its lanes and sources have caught up"))
 	}
 	if crashes := state.GetCrashes(); len(crashes) > 0 {

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"writ/base/lineage"
+	"writ/base/metastate"
 	"writ/internal/node/localnode"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -41,9 +41,9 @@ func ReleaseTimers(ctx context.Context, n *localnode.Node, backlog Backlog) {
 		case <-tick.C:
 		}
 		switch state := meta.State(); {
-		case len(state.GetShards()) > 0 && !lineage.TimersHeld(lineage.Latest(state)):
+		case len(state.GetShards()) > 0 && !metastate.TimersHeld(metastate.LatestRestore(state)):
 			return
-		case !lineage.Latest(state).GetTimersHeld() || lineage.Latest(state).GetOperatorHoldsTimers() || meta.Leader() != n.ID:
+		case !metastate.LatestRestore(state).GetTimersHeld() || metastate.LatestRestore(state).GetOperatorHoldsTimers() || meta.Leader() != n.ID:
 			through, clean = 0, 0
 			continue
 		}
@@ -57,7 +57,7 @@ func ReleaseTimers(ctx context.Context, n *localnode.Node, backlog Backlog) {
 			clean++
 		}
 		_ = meta.Update(ctx, func(state *nodev1.MetaState) error { // after a failure, the next pass tries again
-			switch r := lineage.Latest(state); {
+			switch r := metastate.LatestRestore(state); {
 			case r.GetOperatorHoldsTimers():
 			case clean >= cleanPasses:
 				r.TimersHeld, r.WaitingFor = false, ""

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"writ/base/disk"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/base/system"
 	"writ/internal/node/localnode"
 	"writ/sharding/slowness"
@@ -23,7 +23,7 @@ const cpuLimitEvery = 4
 func WatchSlowness(ctx context.Context, n *localnode.Node, p *localnode.Parts, saturated, callsSlow func() bool) {
 	began, used, limit := time.Now(), system.ProcessorTime(), 0.0
 	worked := n.Tasks.Worked()
-	for i := 0; pause.For(ctx, slowness.Interval); i++ {
+	for i := 0; syncutil.Sleep(ctx, slowness.Interval); i++ {
 		now, usedNow, m := time.Now(), system.ProcessorTime(), p.Host.TakeMeasurements()
 		if i%cpuLimitEvery == 0 {
 			limit = system.CPULimit()

@@ -5,11 +5,11 @@ import (
 	"context"
 	"time"
 
-	"writ/base/pause"
-	"writ/base/plural"
 	"writ/base/problem"
-	"writ/base/storedtext"
+	"writ/base/record"
+	"writ/base/syncutil"
 	"writ/base/task"
+	"writ/base/textutil"
 	"writ/internal/node/localnode"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
@@ -60,7 +60,7 @@ func (w *Watcher) runSurveys(ctx context.Context) {
 	oldest := oldestSearch{tasks: w.node.Tasks}
 	backlogs := backlogScans{}
 	var scans map[uint32]*timerScan
-	for rest := watchEvery; pause.For(ctx, rest); {
+	for rest := watchEvery; syncutil.Sleep(ctx, rest); {
 		p := w.node.Parts()
 		if p == nil {
 			continue
@@ -118,7 +118,7 @@ func laneProblems(p *localnode.Parts, shard uint32, store *persistence.Store, ol
 		key := [2]string{code, l.Destination.Kind}
 		if found[key] == nil {
 			found[key] = problem.New(code, &writv1.Subject{Shard: new(shard), Lane: l.Destination.Kind}, "%s from %s/%s to %s/%s: %s",
-				plural.Count(l.Lane.GetNumbered()-l.Lane.GetConfirmed(), "event"), l.Source.Kind, l.Source.ID, l.Destination.Kind, l.Destination.ID, reason)
+				textutil.Count(l.Lane.GetNumbered()-l.Lane.GetConfirmed(), "event"), l.Source.Kind, l.Source.ID, l.Destination.Kind, l.Destination.ID, reason)
 			list = append(list, found[key])
 		}
 		found[key].Count++
@@ -126,7 +126,7 @@ func laneProblems(p *localnode.Parts, shard uint32, store *persistence.Store, ol
 	stopped, _ := store.LanesOf(persistence.StoppedLanes, persistence.LaneName{}, maxSurveyedLanes) // the store reports its own errors
 	for _, l := range stopped {
 		switch {
-		case storedtext.ParkedAsUnknown(l.Lane):
+		case record.ParkedAsUnknown(l.Lane):
 			note(problem.CallsUnknown, l, l.Lane.GetReason())
 		case l.Lane.GetStatus() == recordv1.Lane_PARKED:
 			note(problem.LanesParked, l, l.Lane.GetReason())

@@ -14,7 +14,7 @@ import (
 	"writ/actors/entity"
 	"writ/base/entityext"
 	"writ/base/problem"
-	"writ/base/timerrole"
+	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
@@ -94,7 +94,7 @@ func (t *timerTally) advanceAges(now time.Time) {
 type timerStore interface {
 	Meta() *recordv1.ShardMeta
 	Lane(source, destination entity.Ref) (*recordv1.Lane, error)
-	TimersWhere(of entity.Ref, after string, limit int, wanted func(timerrole.Role) bool, yield func(string, entity.Ref, string, *recordv1.Timer)) (string, error)
+	TimersWhere(of entity.Ref, after string, limit int, wanted func(record.TimerRole) bool, yield func(string, entity.Ref, string, *recordv1.Timer)) (string, error)
 }
 
 // timerScan reads all timers of a shard, because parked timers are not indexed. A scan may be spread over
@@ -123,8 +123,8 @@ func (s *timerScan) advance(store timerStore, kinds *entity.Registry, restore *n
 	s.partial.advanceAges(now)
 	for {
 		var sagas []openSaga // counted after the read, because that needs further reads
-		next, err := store.TimersWhere(entity.Ref{}, s.position, timerScanPage, timerrole.Role.HoldsWork, func(_ string, ref entity.Ref, name string, t *recordv1.Timer) {
-			if timerrole.Of(name, t) == timerrole.OpenSaga {
+		next, err := store.TimersWhere(entity.Ref{}, s.position, timerScanPage, record.TimerRole.HoldsWork, func(_ string, ref entity.Ref, name string, t *recordv1.Timer) {
+			if record.RoleOf(name, t) == record.OpenSaga {
 				saga.DropData(t.GetSaga())
 				t.Message, sagas = nil, append(sagas, openSaga{ref, t})
 				if t.GetNext() == 0 { // it is reported as a stuck saga

@@ -9,7 +9,7 @@ import (
 	"writ/actors/account"
 	"writ/actors/apps/saga"
 	"writ/actors/entity"
-	"writ/base/timerrole"
+	"writ/base/record"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -26,7 +26,7 @@ func (c *countedTimers) Meta() *recordv1.ShardMeta {
 
 func (c *countedTimers) Lane(_, _ entity.Ref) (*recordv1.Lane, error) { return &recordv1.Lane{}, nil }
 
-func (c *countedTimers) TimersWhere(_ entity.Ref, _ string, _ int, _ func(timerrole.Role) bool, yield func(string, entity.Ref, string, *recordv1.Timer)) (string, error) {
+func (c *countedTimers) TimersWhere(_ entity.Ref, _ string, _ int, _ func(record.TimerRole) bool, yield func(string, entity.Ref, string, *recordv1.Timer)) (string, error) {
 	c.scans++
 	for name, timer := range c.timers {
 		yield(name, entity.Ref{Kind: "account", ID: "a"}, name, timer)
@@ -46,7 +46,7 @@ func TestTimersOfAnIdleShardAreReadOnlyWhenTheirStateCanChange(t *testing.T) {
 		store := &countedTimers{timers: map[string]*recordv1.Timer{
 			"parked": {Due: in(-time.Hour)},
 			"later":  {Due: in(2 * time.Hour), Next: in(2 * time.Hour)},
-			timerrole.OpenSagaPrefix + "s": {Due: in(24 * time.Hour), Next: in(24 * time.Hour), Saga: &recordv1.Saga{
+			record.OpenSagaPrefix + "s": {Due: in(24 * time.Hour), Next: in(24 * time.Hour), Saga: &recordv1.Saga{
 				State: recordv1.Saga_RUNNING, Deadline: in(4 * time.Hour), Steps: []*recordv1.SagaStep{{At: in(0)}},
 			}},
 		}}

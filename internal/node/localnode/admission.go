@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/base/caps"
-	"writ/base/lineage"
+	"writ/base/metastate"
+	"writ/base/system"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -66,7 +66,7 @@ func (p *Parts) Capped() error { return p.refuseAt(p.node.MemoryCap) }
 // commands that need more disk space.
 func (p *Parts) DiskCapped() error { return p.refuseAt(p.node.DiskCap) }
 
-func (p *Parts) refuseAt(c *caps.Cap) error {
+func (p *Parts) refuseAt(c *system.Cap) error {
 	if c == nil || !c.Reached() {
 		return nil
 	}
@@ -97,7 +97,7 @@ func (p *Parts) Restore() *nodev1.Restore {
 	if p.Meta == nil {
 		return nil
 	}
-	return lineage.Latest(p.Meta.State())
+	return metastate.LatestRestore(p.Meta.State())
 }
 
 // UnderReplicated returns a message if a restored shard has too few replicas to accept commands, or "" if it

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -135,7 +135,7 @@ func (p *Parts) awaitsReplica(shard uint32) bool {
 // little: its replica opens later, and the leader may step down before that.
 func (p *Parts) awaitQuorum(ctx context.Context, shard uint32) {
 	defer p.node.departures.held.Delete(shard)
-	for pause.For(ctx, stopPoll) {
+	for syncutil.Sleep(ctx, stopPoll) {
 		if !p.dependsOnStop(shard) && !p.leadsWithoutQuorum(ctx, shard) {
 			return
 		}
@@ -165,7 +165,7 @@ func (p *Parts) leadsWithoutQuorum(ctx context.Context, shard uint32) bool {
 // awaitReturn ends a node's departure once it runs again. Gossip shows that before a connection does, unless it has missed
 // the exit.
 func (n *Node) awaitReturn(ctx context.Context, node string, ask AskAttempts) {
-	for exited := false; pause.For(ctx, stopPoll); {
+	for exited := false; syncutil.Sleep(ctx, stopPoll); {
 		asked := time.Now()
 		var seenRunning time.Time
 		if !n.Alive(node) {

@@ -8,9 +8,9 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/base/caps"
 	"writ/base/disk"
 	"writ/base/heap"
+	"writ/base/system"
 	"writ/base/task"
 	"writ/internal/api/mesh"
 	"writ/internal/services/clockwatch"
@@ -42,7 +42,7 @@ type Node struct {
 	Table              *Table
 	Mesh               *mesh.Mesh
 	Disk               *disk.Guard
-	MemoryCap, DiskCap *caps.Cap
+	MemoryCap, DiskCap *system.Cap
 	Memory             *heap.Budget
 	Schemas            *schemaguard.Guard
 	Slowness           slowness.Detector

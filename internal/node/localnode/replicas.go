@@ -12,7 +12,7 @@ import (
 	"sync"
 
 	"writ/actors"
-	"writ/base/longlock"
+	"writ/base/syncutil"
 	"writ/base/system"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
@@ -28,7 +28,7 @@ type Replicas struct {
 	mu          sync.Mutex
 	leaderships map[uint32]*replica.Leadership // the latest leadership that each open shard actor was given
 	unopened    map[uint32]string              // why the latest attempt to open a replica has failed
-	shardLocks  map[uint32]*longlock.Mutex     // see unlessDropped
+	shardLocks  map[uint32]*syncutil.LongMutex // see unlessDropped
 	moves       map[uint32]*move
 	// pastMoves holds the version of the meta state up to which an operator's moves do not concern a shard's leadership.
 	pastMoves map[uint32]uint64
@@ -39,7 +39,7 @@ type Replicas struct {
 func NewReplicas(p *Parts, wrap func(l *replica.Leadership, shard uint32) actors.Leadership) *Replicas {
 	return &Replicas{
 		parts: p, wrap: wrap, leaderships: map[uint32]*replica.Leadership{}, unopened: map[uint32]string{},
-		moves: map[uint32]*move{}, pastMoves: map[uint32]uint64{}, shardLocks: map[uint32]*longlock.Mutex{},
+		moves: map[uint32]*move{}, pastMoves: map[uint32]uint64{}, shardLocks: map[uint32]*syncutil.LongMutex{},
 	}
 }
 
@@ -166,7 +166,7 @@ func (r *Replicas) unlessDropped(c cluster.ReplicaConfig, do func()) {
 
 func (r *Replicas) lockShard(shard uint32) (unlock func()) {
 	r.mu.Lock()
-	lock := cmp.Or(r.shardLocks[shard], &longlock.Mutex{})
+	lock := cmp.Or(r.shardLocks[shard], &syncutil.LongMutex{})
 	r.shardLocks[shard] = lock
 	r.mu.Unlock()
 	lock.Lock()

@@ -7,7 +7,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -210,7 +210,7 @@ func (g patientGroup) prepare(ctx context.Context, m *move) {
 		}
 		cancel()
 		release()
-		pause.For(ctx, balancingRest)
+		syncutil.Sleep(ctx, balancingRest)
 	case urgent:
 		_, release := p.holdCalls(ctx, shard, urgentPatience)
 		proceed(ctx)

@@ -11,8 +11,8 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/base/pause"
 	"writ/base/protoref"
+	"writ/base/syncutil"
 	"writ/persistence"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
@@ -162,7 +162,7 @@ func (n *Node) FinishSinkCalls(ctx context.Context, ask AskAttempts, handsOver b
 		if round == 0 && left > 0 {
 			n.Log.Info("the stop waits for calls to sinks", slog.Int("calls", left))
 		}
-		pause.For(ctx, stopPoll)
+		syncutil.Sleep(ctx, stopPoll)
 	}
 	for _, r := range p.Host.Replicas() {
 		running, _ := p.holdCalls(ctx, r.Shard(), 0)

@@ -2,7 +2,7 @@ package server
 
 import (
 	"writ/actors/entity"
-	"writ/base/truncate"
+	"writ/base/textutil"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -24,7 +24,7 @@ func UpdateFor(req *nodev1.ChangeLaneRequest, lane *recordv1.Lane) (*recordv1.La
 	case action == nodev1.ChangeLaneRequest_PAUSE && status == recordv1.Lane_PAUSED:
 		return nil, nil
 	case action == nodev1.ChangeLaneRequest_PAUSE:
-		return &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Pause{Pause: &recordv1.Pause{Reason: truncate.UTF8(req.GetReason(), maxReason)}}}, nil
+		return &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Pause{Pause: &recordv1.Pause{Reason: textutil.Truncate(req.GetReason(), maxReason)}}}, nil
 	case action == nodev1.ChangeLaneRequest_REPLAY || action == nodev1.ChangeLaneRequest_RESUME:
 		if status == recordv1.Lane_ACTIVE {
 			return nil, nil

@@ -12,7 +12,7 @@ import (
 	"writ/actors/entity"
 	"writ/base/disk"
 	"writ/base/format"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	"writ/base/system"
 	"writ/base/zones"
 	"writ/internal/node/localnode"
@@ -68,7 +68,7 @@ func (a *admin) Status(ctx context.Context, req *nodev1.StatusRequest) (*nodev1.
 	if req.GetStopNode() != "" {
 		var err error
 		if res.StopCheck, err = n.checkStop(ctx, req.GetStopNode(), ""); err != nil {
-			return nil, grpcerr.ToStatus(err)
+			return nil, rpc.ToStatus(err)
 		}
 	}
 	p := n.Parts()
@@ -203,7 +203,7 @@ func (a *admin) DiskProbe(ctx context.Context, req *nodev1.DiskProbeRequest) (*n
 	pause := min(max(time.Duration(req.GetPause()), 0), maxProbePause)
 	p50, p99, err := disk.Probe(ctx, a.node.Dir, int(min(max(req.GetSamples(), 1), maxProbeSamples)), pause)
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	return &nodev1.DiskProbeResponse{FdatasyncP50: int64(p50), FdatasyncP99: int64(p99)}, nil
 }

@@ -9,7 +9,7 @@ import (
 	"writ/actors/apps/schema"
 	"writ/actors/entity"
 	"writ/base/entityext"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/services/impact"
 	nodev1 "writ/proto/writ/node/v1"
@@ -30,17 +30,17 @@ func (a *admin) CheckApp(ctx context.Context, req *nodev1.CheckAppRequest) (*nod
 		err = entity.Errorf(entity.Invalid, "the request must name an app")
 	}
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	history, err := a.node.Schemas.History()
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	res, version := &nodev1.CheckAppResponse{}, req.GetVersion()
 	if req.GetCheckData() {
 		check := &dataCheck{node: a.node, caller: id, state: state, history: history, req: req}
 		if res.Data, err = check.run(ctx); err != nil {
-			return nil, grpcerr.ToStatus(err)
+			return nil, rpc.ToStatus(err)
 		}
 		version = cmp.Or(res.GetData().GetVersion(), version)
 	}

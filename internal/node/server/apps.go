@@ -10,10 +10,9 @@ import (
 
 	"writ/actors/apps"
 	"writ/actors/entity"
-	"writ/base/grpcerr"
-	"writ/base/longlock"
-	"writ/base/metachange"
-	"writ/base/pause"
+	"writ/base/metastate"
+	"writ/base/rpc"
+	"writ/base/syncutil"
 	"writ/internal/api/auth"
 	"writ/internal/node/localnode"
 	"writ/internal/services/guarantee"
@@ -45,7 +44,7 @@ func (s *Server) appRules() apps.Rules {
 func (a *admin) Deploy(ctx context.Context, req *nodev1.DeployRequest) (*nodev1.DeployResponse, error) {
 	id, err := a.node.Keys.Credentials.Authenticate(ctx)
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.Deploy, func(p *localnode.Parts) (*nodev1.DeployResponse, error) {
 		if err := a.allowApp(id, req.GetVersion()); err != nil {
@@ -73,7 +72,7 @@ func (a *admin) Deploy(ctx context.Context, req *nodev1.DeployRequest) (*nodev1.
 			return nil
 		}
 		if req.GetDryRun() {
-			return &nodev1.DeployResponse{}, change(metachange.Draft(p.Meta.State()))
+			return &nodev1.DeployResponse{}, change(metastate.Draft(p.Meta.State()))
 		}
 		if err := p.Meta.Update(ctx, change); err != nil {
 			return nil, err
@@ -121,7 +120,7 @@ func (a *admin) ListApps(ctx context.Context, req *nodev1.ListAppsRequest) (*nod
 		err = a.node.catchUp()
 	}
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	state, res := a.node.Parts().Meta.State(), &nodev1.ListAppsResponse{Apps: map[string]*nodev1.AppInfo{}}
 	if len(state.GetApps()) == 0 {
@@ -206,7 +205,7 @@ func (s *Server) appReports(ctx context.Context, state *nodev1.MetaState, eachWo
 // an app's next version, it makes that version the current one. It acts only on the leader of the meta group,
 // and runs until the context ends.
 func (s *Server) SwitchApps(ctx context.Context, p *localnode.Parts) {
-	for pause.For(ctx, switchPoll) {
+	for syncutil.Sleep(ctx, switchPoll) {
 		state := p.Meta.State()
 		reports := sync.OnceValue(func() map[string]*nodev1.NodeApps { return s.appReports(ctx, state, false) })
 		for name, app := range state.GetApps() {
@@ -261,7 +260,7 @@ func (s *Server) CatchUpApps() error {
 // is called whenever a request names an unknown kind, so many misspelled names could otherwise flood the
 // leader.
 type catchUps struct {
-	mu    longlock.Mutex
+	mu    syncutil.LongMutex
 	began time.Time // when the last question was asked
 	err   error
 }

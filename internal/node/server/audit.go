@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	"writ/internal/services/verify"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
@@ -34,58 +34,58 @@ func (a verifyCluster) LookupLanes(ctx context.Context, req *nodev1.LookupLanesR
 func (a *admin) AuditShard(ctx context.Context, req *nodev1.AuditShardRequest) (*nodev1.AuditShardResponse, error) {
 	p, leadership, err := a.leading(req.GetShard())
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	if leadership == nil {
 		return forwardUnary(ctx, a, req.GetShard(), req, nodev1.AdminServiceClient.AuditShard)
 	}
 	r := p.Host.Replica(req.GetShard())
 	if r == nil {
-		return nil, grpcerr.ToStatus(p.ErrGone(req.GetShard()))
+		return nil, rpc.ToStatus(p.ErrGone(req.GetShard()))
 	}
 	res, err := a.node.Auditor.AuditNow(ctx, r, leadership, req)
 	if a.node.Table.Sealed(req.GetShard()) { // it split during the audit, so the caller must audit its children
-		return nil, grpcerr.ToStatus(shardmap.ErrSealed(req.GetShard()))
+		return nil, rpc.ToStatus(shardmap.ErrSealed(req.GetShard()))
 	}
-	return res, grpcerr.ToStatus(err)
+	return res, rpc.ToStatus(err)
 }
 
 // CountEvents implements AdminService.
 func (a *admin) CountEvents(ctx context.Context, _ *nodev1.CountEventsRequest) (*nodev1.CountEventsResponse, error) {
 	if a.node.Parts() == nil || a.node.Table.Map().Len() == 0 {
-		return nil, grpcerr.ToStatus(a.node.ErrNotFormed())
+		return nil, rpc.ToStatus(a.node.ErrNotFormed())
 	}
 	res, err := a.node.Auditor.CountEvents(ctx)
-	return res, grpcerr.ToStatus(err)
+	return res, rpc.ToStatus(err)
 }
 
 // AuditLanes implements AdminService.
 func (a *admin) AuditLanes(req *nodev1.AuditLanesRequest, stream grpc.ServerStreamingServer[nodev1.AuditLane]) error {
 	store, err := a.storeIfLeading(stream.Context(), req.GetShard())
 	if err != nil {
-		return grpcerr.ToStatus(err)
+		return rpc.ToStatus(err)
 	}
 	if store == nil {
 		return forwardStream(a, stream, req.GetShard(), req, nodev1.AdminServiceClient.AuditLanes)
 	}
-	return grpcerr.ToStatus(verify.EachEnd(store, req.GetAsDestination(), stream.Send))
+	return rpc.ToStatus(verify.EachEnd(store, req.GetAsDestination(), stream.Send))
 }
 
 // AuditFindings implements AdminService. It returns the background auditor's latest results.
 func (a *admin) AuditFindings(ctx context.Context, req *nodev1.AuditFindingsRequest) (*nodev1.AuditFindingsResponse, error) {
 	p, leadership, err := a.leading(req.GetShard())
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	if leadership == nil {
 		return forwardUnary(ctx, a, req.GetShard(), req, nodev1.AdminServiceClient.AuditFindings)
 	}
 	r := p.Host.Replica(req.GetShard())
 	if r == nil {
-		return nil, grpcerr.ToStatus(p.ErrGone(req.GetShard()))
+		return nil, rpc.ToStatus(p.ErrGone(req.GetShard()))
 	}
 	if err := a.node.Auditor.AuditOnce(ctx, r, leadership); err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	res := &nodev1.AuditFindingsResponse{Shard: req.GetShard(), Node: a.node.ID}
 	for _, v := range a.node.Auditor.Views() {

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 
-	"writ/base/grpcerr"
 	"writ/base/protoref"
+	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -18,11 +18,11 @@ func (a *admin) ListBusiest(ctx context.Context, req *nodev1.ListBusiestRequest)
 	}
 	p := a.node.Parts()
 	if p == nil {
-		return nil, grpcerr.ToStatus(a.node.ErrNotFormed())
+		return nil, rpc.ToStatus(a.node.ErrNotFormed())
 	}
 	list, err := p.Runtime.Busiest(ctx, int(min(cmp.Or(req.GetLimit(), defaultBusiest), maxBusiest)))
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	res := &nodev1.ListBusiestResponse{}
 	for _, e := range list {

@@ -3,7 +3,7 @@ package server
 import (
 	"context"
 
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -55,7 +55,7 @@ func (a *admin) ForgetCrashes(ctx context.Context, req *nodev1.ForgetCrashesRequ
 	}
 	forgotten, err := a.node.Journal.Forget(ctx, req.GetWhat())
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	return &nodev1.ForgetCrashesResponse{Node: a.node.ID, Forgotten: uint32(forgotten)}, nil
 }

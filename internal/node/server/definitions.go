@@ -8,8 +8,8 @@ import (
 
 	"writ/actors/apps/definitions"
 	"writ/actors/entity"
-	"writ/base/grpcerr"
-	"writ/base/pause"
+	"writ/base/rpc"
+	"writ/base/syncutil"
 	"writ/internal/node/localnode"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -36,11 +36,11 @@ func (a *admin) ListDefinitions(ctx context.Context, req *nodev1.ListDefinitions
 	}
 	p, class, err := a.classOf(req.GetClass())
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	list, err := definitions.List(ctx, p.Meta.State(), class, a.node.Secrets, req)
 	if err != nil {
-		return nil, grpcerr.ToStatus(entity.Errorf(entity.Invalid, "%v", err))
+		return nil, rpc.ToStatus(entity.Errorf(entity.Invalid, "%v", err))
 	}
 	return &nodev1.ListDefinitionsResponse{Definitions: list}, nil
 }
@@ -49,10 +49,10 @@ func (a *admin) ListDefinitions(ctx context.Context, req *nodev1.ListDefinitions
 func (a *admin) ChangeDefinitions(ctx context.Context, req *nodev1.ChangeDefinitionsRequest) (res *nodev1.ChangeDefinitionsResponse, err error) {
 	p, class, err := a.classOf(req.GetClass())
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	if err := a.node.checkTenantsNamed(ctx, req); err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	if !p.Meta.IsLeader() {
 		return forwardToNode(ctx, a, p.Meta.Leader(), req, nodev1.AdminServiceClient.ChangeDefinitions)
@@ -67,7 +67,7 @@ func (a *admin) ChangeDefinitions(ctx context.Context, req *nodev1.ChangeDefinit
 		}
 		return nil
 	}); err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	if res.GetDone() {
 		res.Behind = a.node.awaitPropagation(ctx, p.Meta.State())
@@ -83,7 +83,7 @@ const (
 // awaitVersion waits until this node has applied a version of the meta state.
 func awaitVersion(ctx context.Context, p *localnode.Parts, version uint64) error {
 	for p.Meta.State().GetVersion() < version {
-		if !pause.For(ctx, propagationPoll) {
+		if !syncutil.Sleep(ctx, propagationPoll) {
 			return ctx.Err()
 		}
 	}
@@ -107,7 +107,7 @@ func (n *Server) awaitPropagation(ctx context.Context, state *nodev1.MetaState) 
 				if report, err := (reporter{n}).Report(ctx, name); err == nil && report.GetMetaVersion() >= state.GetVersion() {
 					return
 				}
-				pause.For(ctx, propagationPoll)
+				syncutil.Sleep(ctx, propagationPoll)
 			}
 			mu.Lock()
 			defer mu.Unlock()

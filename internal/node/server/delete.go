@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -21,10 +21,10 @@ const (
 func (a *admin) DeleteEntities(ctx context.Context, req *nodev1.DeleteEntitiesRequest) (*nodev1.DeleteEntitiesResponse, error) {
 	shards := a.node.Table.Map()
 	if shards.Len() == 0 {
-		return nil, grpcerr.ToStatus(a.node.ErrNotFormed())
+		return nil, rpc.ToStatus(a.node.ErrNotFormed())
 	}
 	if len(req.GetIds()) > maxDeleteIDs {
-		return nil, grpcerr.ToStatus(entity.Errorf(entity.Invalid, "the request names %d entities: delete at most %d at a time", len(req.GetIds()), maxDeleteIDs))
+		return nil, rpc.ToStatus(entity.Errorf(entity.Invalid, "the request names %d entities: delete at most %d at a time", len(req.GetIds()), maxDeleteIDs))
 	}
 	byShard := map[uint32][]string{}
 	for _, id := range req.GetIds() {
@@ -42,7 +42,7 @@ func (a *admin) DeleteEntities(ctx context.Context, req *nodev1.DeleteEntitiesRe
 func (a *admin) deleteInShard(ctx context.Context, shard uint32, req *nodev1.DeleteEntitiesRequest) error {
 	p, leadership, err := a.leading(shard)
 	if err != nil {
-		return grpcerr.ToStatus(err)
+		return rpc.ToStatus(err)
 	}
 	if leadership == nil {
 		_, err = forwardUnary(ctx, a, shard, req, nodev1.AdminServiceClient.DeleteEntities)
@@ -55,5 +55,5 @@ func (a *admin) deleteInShard(ctx context.Context, shard uint32, req *nodev1.Del
 			return p.Runtime.Delete(ctx, shard, entity.Ref{Tenant: req.GetTenant(), Kind: req.GetKind(), ID: id})
 		})
 	}
-	return grpcerr.ToStatus(deletes.Wait())
+	return rpc.ToStatus(deletes.Wait())
 }

@@ -6,8 +6,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/base/codefailure"
-	"writ/base/grpcerr"
+	"writ/base/observe"
+	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -19,7 +19,7 @@ func (s monitorService) Failures(ctx context.Context, req *nodev1.FailuresReques
 // OwnFailures implements MonitorService.
 func (s monitorService) OwnFailures(_ context.Context, req *nodev1.OwnFailuresRequest) (*nodev1.FailuresResponse, error) {
 	if err := (security{node: s.node}).checkCluster(req.GetClusterId()); err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	return s.node.ownFailures(req), nil
 }
@@ -40,7 +40,7 @@ func (s *Server) askFailures(ctx context.Context, req *nodev1.OwnFailuresRequest
 	for _, part := range parts {
 		proto.Merge(all, part)
 	}
-	all.Failures = codefailure.Merge(all.GetFailures())
+	all.Failures = observe.MergeFailures(all.GetFailures())
 	slices.Sort(all.GetKinds())
 	all.Kinds = slices.Compact(all.GetKinds())
 	return all, err

@@ -12,8 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
-	"writ/base/header"
+	"writ/base/rpc"
 	"writ/internal/node/localnode"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/shardmap"
@@ -21,7 +20,7 @@ import (
 
 // hopHeader marks an admin call that has already been forwarded. Such a call is not forwarded again, because
 // two nodes that each take the other for the leader would pass it back and forth.
-const hopHeader = header.Hop
+const hopHeader = rpc.HopHeader
 
 // clientOf connects to a node, and returns a context that carries the caller's token. The last parameter
 // names the subject of the call for error messages, such as "shard 3".
@@ -60,7 +59,7 @@ func forwardUnary[Req, Resp any](ctx context.Context, a *admin, shard uint32, re
 	leader, _ := a.node.Table.Leader(shard)
 	res, err := forwardTo(ctx, a, leader, shardName(shard), req, call)
 	if err = a.node.noteSeal(shard, err); shardmap.IsSealed(err) {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	return res, err
 }
@@ -78,13 +77,13 @@ func atMetaLeader[Req, Resp any](ctx context.Context, a *admin, req *Req,
 ) (*Resp, error) {
 	p := a.node.Parts()
 	if p == nil {
-		return nil, grpcerr.ToStatus(a.node.ErrNotFormed())
+		return nil, rpc.ToStatus(a.node.ErrNotFormed())
 	}
 	if !p.Meta.IsLeader() {
 		return forwardToNode(ctx, a, p.Meta.Leader(), req, call)
 	}
 	res, err := here(p)
-	return res, grpcerr.ToStatus(err)
+	return res, rpc.ToStatus(err)
 }
 
 func shardName(shard uint32) string { return fmt.Sprintf("shard %d", shard) }
@@ -93,7 +92,7 @@ func shardName(shard uint32) string { return fmt.Sprintf("shard %d", shard) }
 // address, which an operator could mistake for that of their own connection.
 func unreachable(node, what string, err error) error {
 	if st := status.Convert(err); st.Code() == codes.Unavailable && len(st.Details()) == 0 {
-		return grpcerr.ToStatus(entity.Errorf(entity.OutcomeUnknown, "node %s, which must answer for %s, does not respond; the operation may or may not have been carried out: see \"writ cluster status\"", node, what))
+		return rpc.ToStatus(entity.Errorf(entity.OutcomeUnknown, "node %s, which must answer for %s, does not respond; the operation may or may not have been carried out: see \"writ cluster status\"", node, what))
 	}
 	return err
 }
@@ -103,7 +102,7 @@ func forwardTo[Req, Resp any](ctx context.Context, a *admin, node, what string, 
 ) (*Resp, error) {
 	ctx, client, closeConn, err := a.clientOf(ctx, node, what)
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	defer closeConn()
 	res, err := call(client, ctx, req)
@@ -119,7 +118,7 @@ func forwardStream[Req, Resp any](a *admin, out grpc.ServerStreamingServer[Resp]
 	leader, _ := a.node.Table.Leader(shard)
 	ctx, client, closeConn, err := a.clientOf(out.Context(), leader, shardName(shard))
 	if err != nil {
-		return grpcerr.ToStatus(err)
+		return rpc.ToStatus(err)
 	}
 	defer closeConn()
 	in, err := call(client, ctx, req)
@@ -132,7 +131,7 @@ func forwardStream[Req, Resp any](a *admin, out grpc.ServerStreamingServer[Resp]
 			return nil
 		}
 		if err = a.node.noteSeal(shard, err); shardmap.IsSealed(err) {
-			return grpcerr.ToStatus(err)
+			return rpc.ToStatus(err)
 		} else if err != nil {
 			return unreachable(leader, shardName(shard), err)
 		}

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	"writ/internal/node/localnode"
 	"writ/internal/services/guarantee"
 	nodev1 "writ/proto/writ/node/v1"
@@ -26,7 +26,7 @@ const peerWait = 2 * time.Second
 func (s *guaranteeService) Get(ctx context.Context, req *writv1.GetGuaranteeRequest) (*writv1.Guarantee, error) {
 	id, err := s.node.Keys.Credentials.Authenticate(ctx)
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	own := s.node.Guarantee()
 	p := s.node.Parts()

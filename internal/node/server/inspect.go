@@ -6,9 +6,9 @@ import (
 	"google.golang.org/grpc"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
-	"writ/base/lineage"
+	"writ/base/metastate"
 	"writ/base/protoref"
+	"writ/base/rpc"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -17,7 +17,7 @@ import (
 func (a *admin) Inspect(ctx context.Context, req *nodev1.InspectRequest) (*nodev1.InspectResponse, error) {
 	ref := protoref.Entity(req.GetEntity())
 	if ref.Tenant == "" || ref.Kind == "" || ref.ID == "" {
-		return nil, grpcerr.ToStatus(entity.Errorf(entity.Invalid, "the entity needs a tenant, kind and id"))
+		return nil, rpc.ToStatus(entity.Errorf(entity.Invalid, "the entity needs a tenant, kind and id"))
 	}
 	return atOwner(ctx, a, ref, func(shard uint32) (*nodev1.InspectResponse, error) { return a.inspect(ctx, shard, ref, req) })
 }
@@ -25,25 +25,25 @@ func (a *admin) Inspect(ctx context.Context, req *nodev1.InspectRequest) (*nodev
 func (a *admin) inspect(ctx context.Context, shard uint32, ref entity.Ref, req *nodev1.InspectRequest) (*nodev1.InspectResponse, error) {
 	p, leadership, err := a.leading(shard)
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	if leadership == nil {
 		return forwardUnary(ctx, a, shard, req, nodev1.AdminServiceClient.Inspect)
 	}
 	if err := awaitBarrier(ctx, leadership); err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	store, err := p.Store(shard)
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	dated, undated, shared := store.KeyHorizon(ref.Kind)
 	res := &nodev1.InspectResponse{
 		Shard: shard, Leader: a.node.ID, Term: leadership.Term(),
-		LogTime: leadership.LogTime(), ExpiredThrough: max(dated, undated, shared), RestoredAt: lineage.FenceTime(p.Restore()),
+		LogTime: leadership.LogTime(), ExpiredThrough: max(dated, undated, shared), RestoredAt: metastate.FenceTime(p.Restore()),
 	}
 	if err := Inspect(store, a.node.Registry.Kind(ref.Kind), ref, req, res); err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	message, since := p.Runtime.HungHandler(ref)
 	res.HungOn, res.HungFor = message, int64(since)
@@ -51,7 +51,7 @@ func (a *admin) inspect(ctx context.Context, shard uint32, ref entity.Ref, req *
 	// data is shown even if its kind is no longer registered.
 	if res.GetEntity() == nil && res.GetKey() == nil && len(res.GetIncoming()) == 0 && len(res.GetOutgoing()) == 0 {
 		if err := a.findKinds(ref.Kind); err != nil {
-			return nil, grpcerr.ToStatus(err)
+			return nil, rpc.ToStatus(err)
 		}
 	}
 	return res, nil
@@ -71,13 +71,13 @@ func (a *admin) findKinds(kinds ...string) error {
 func (a *admin) ListTimers(req *nodev1.ListTimersRequest, stream grpc.ServerStreamingServer[nodev1.TimerInfo]) error {
 	store, err := a.storeIfLeading(stream.Context(), req.GetShard())
 	if err != nil {
-		return grpcerr.ToStatus(err)
+		return rpc.ToStatus(err)
 	}
 	if store == nil {
 		return forwardStream(a, stream, req.GetShard(), req, nodev1.AdminServiceClient.ListTimers)
 	}
 	runtime := a.node.Parts().Runtime
-	return grpcerr.ToStatus(ListTimers(stream.Context(), store, req, a.node.Clocks.ClusterTime().UnixNano(), func(t *nodev1.TimerInfo) error {
+	return rpc.ToStatus(ListTimers(stream.Context(), store, req, a.node.Clocks.ClusterTime().UnixNano(), func(t *nodev1.TimerInfo) error {
 		if t.GetLate() > 0 && t.GetTimer().GetNext() != 0 && t.GetTimer().GetReason() == "" {
 			t.Timer.Reason = runtime.TimerDelay(req.GetShard(), protoref.Entity(t.GetEntity()), t.GetName())
 		}
@@ -89,27 +89,27 @@ func (a *admin) ListTimers(req *nodev1.ListTimersRequest, stream grpc.ServerStre
 func (a *admin) ListLanes(req *nodev1.ListLanesRequest, stream grpc.ServerStreamingServer[nodev1.LaneInfo]) error {
 	store, err := a.storeIfLeading(stream.Context(), req.GetShard())
 	if err != nil {
-		return grpcerr.ToStatus(err)
+		return rpc.ToStatus(err)
 	}
 	if store == nil {
 		return forwardStream(a, stream, req.GetShard(), req, nodev1.AdminServiceClient.ListLanes)
 	}
-	return grpcerr.ToStatus(a.lanes(req.GetShard(), store).List(req, stream.Send))
+	return rpc.ToStatus(a.lanes(req.GetShard(), store).List(req, stream.Send))
 }
 
 // ListOutbox implements AdminService.
 func (a *admin) ListOutbox(req *nodev1.ListOutboxRequest, stream grpc.ServerStreamingServer[nodev1.OutboxRow]) error {
 	store, err := a.storeIfLeading(stream.Context(), req.GetShard())
 	if err != nil {
-		return grpcerr.ToStatus(err)
+		return rpc.ToStatus(err)
 	}
 	if store == nil {
 		return forwardStream(a, stream, req.GetShard(), req, nodev1.AdminServiceClient.ListOutbox)
 	}
 	if req.GetChain() != 0 {
-		return grpcerr.ToStatus(a.lanes(req.GetShard(), store).Chain(stream.Context(), req, stream.Send))
+		return rpc.ToStatus(a.lanes(req.GetShard(), store).Chain(stream.Context(), req, stream.Send))
 	}
-	return grpcerr.ToStatus(a.lanes(req.GetShard(), store).Outbox(req, stream.Send))
+	return rpc.ToStatus(a.lanes(req.GetShard(), store).Outbox(req, stream.Send))
 }
 
 func (a *admin) lanes(shard uint32, store *persistence.Store) Lanes {

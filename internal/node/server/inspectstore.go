@@ -7,9 +7,9 @@ import (
 	"writ/actors/apps/saga"
 	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/base/chain"
 	"writ/base/entityext"
 	"writ/base/protoref"
+	"writ/base/record"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -179,7 +179,7 @@ func chainLanes(store *persistence.Store, ref entity.Ref, req *nodev1.InspectReq
 		back.Lane, err = store.Lane(ref, back.Destination)
 		lanes = append(lanes, back)
 	}
-	return slices.DeleteFunc(lanes, func(l persistence.LaneState) bool { return !chain.Same(l.Lane.GetChain(), req.GetChain()) }), err
+	return slices.DeleteFunc(lanes, func(l persistence.LaneState) bool { return !record.SameChain(l.Lane.GetChain(), req.GetChain()) }), err
 }
 
 // otherLanes returns up to limit outgoing lanes of an entity, preferring those with the most waiting events.

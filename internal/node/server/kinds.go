@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
-	"writ/base/lineage"
+	"writ/base/metastate"
+	"writ/base/rpc"
 	"writ/internal/node/localnode"
 	"writ/internal/services/schemaguard"
 	nodev1 "writ/proto/writ/node/v1"
@@ -40,14 +40,14 @@ func (a *admin) GetSchemaHistory(ctx context.Context, req *nodev1.GetSchemaHisto
 		err = a.node.catchUp()
 	}
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	h, err := a.node.Schemas.History()
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	state := a.node.MetaState()
-	res := &nodev1.GetSchemaHistoryResponse{History: proto.CloneOf(h.Stored()), Format: state.GetActiveFormat(), Unresumed: lineage.Latest(state).GetPaused()}
+	res := &nodev1.GetSchemaHistoryResponse{History: proto.CloneOf(h.Stored()), Format: state.GetActiveFormat(), Unresumed: metastate.LatestRestore(state).GetPaused()}
 	for _, restore := range state.GetRestores() {
 		res.ClusterIds = append(res.ClusterIds, restore.GetFormerClusterId())
 	}
@@ -62,7 +62,7 @@ func (a *admin) GetSchemaHistory(ctx context.Context, req *nodev1.GetSchemaHisto
 func (a *admin) AcceptKinds(ctx context.Context, req *nodev1.AcceptKindsRequest) (*nodev1.AcceptKindsResponse, error) {
 	if node := req.GetNode(); node != a.node.ID {
 		if a.node.MetaState().GetNodes()[node] == nil {
-			return nil, grpcerr.ToStatus(entity.Errorf(entity.Invalid, `there is no node %q: see "writ cluster nodes"`, grpcerr.Short(node, 64)))
+			return nil, rpc.ToStatus(entity.Errorf(entity.Invalid, `there is no node %q: see "writ cluster nodes"`, rpc.ShortText(node, 64)))
 		}
 		return forwardToNode(ctx, a, node, req, nodev1.AdminServiceClient.AcceptKinds)
 	}
@@ -72,5 +72,5 @@ func (a *admin) AcceptKinds(ctx context.Context, req *nodev1.AcceptKindsRequest)
 	if _, isStatus := status.FromError(err); isStatus {
 		return res, err
 	}
-	return nil, grpcerr.ToStatus(err)
+	return nil, rpc.ToStatus(err)
 }

@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"writ/actors/entity"
-	"writ/base/chain"
 	"writ/base/protoref"
+	"writ/base/record"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -87,7 +87,7 @@ func (s Lanes) Chain(ctx context.Context, req *nodev1.ListOutboxRequest, send fu
 	left := limitOf(req.GetLimit(), defaultOutboxEvents, maxListed)
 	return s.each(persistence.OpenLanes, persistence.LaneName{}, req.GetFilter(), func(l persistence.LaneState, _ *nodev1.LaneInfo) (bool, error) {
 		err := eachEvent(s.Store, l, int(waiting(l.Lane)), func(event *recordv1.Row, bytes uint64) error {
-			own := chain.Same(event.GetChain(), req.GetChain()) || event.GetChain() == 0 && event.GetAcceptedAt() == req.GetAcceptedAt()
+			own := record.SameChain(event.GetChain(), req.GetChain()) || event.GetChain() == 0 && event.GetAcceptedAt() == req.GetAcceptedAt()
 			if !own || left == 0 {
 				return ctx.Err()
 			}

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -25,7 +25,7 @@ type monitorService struct {
 func askNodes[T any](ctx context.Context, node *Server, ask func(ctx context.Context, name string) T) ([]T, error) {
 	entries := node.MetaState().GetNodes()
 	if len(entries) == 0 {
-		return nil, grpcerr.ToStatus(node.ErrNotFormed())
+		return nil, rpc.ToStatus(node.ErrNotFormed())
 	}
 	ctx, cancel := context.WithTimeout(ctx, peerWait)
 	defer cancel()
@@ -58,7 +58,7 @@ func (s monitorService) Activity(ctx context.Context, req *nodev1.ActivityReques
 // OwnActivity implements MonitorService.
 func (s monitorService) OwnActivity(_ context.Context, req *nodev1.OwnActivityRequest) (*nodev1.NodeActivity, error) {
 	if err := (security{node: s.node}).checkCluster(req.GetClusterId()); err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	return s.own(req), nil
 }
@@ -95,7 +95,7 @@ func (s monitorService) Application(ctx context.Context, req *nodev1.Application
 // OwnApplication implements MonitorService.
 func (s monitorService) OwnApplication(_ context.Context, req *nodev1.OwnApplicationRequest) (*nodev1.NodeApplication, error) {
 	if err := (security{node: s.node}).checkCluster(req.GetClusterId()); err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	return s.ownApplication(req.GetRequest()), nil
 }
@@ -109,8 +109,8 @@ func (s monitorService) ownApplication(req *nodev1.ApplicationRequest) *nodev1.N
 // OwnAttempts implements MonitorService.
 func (s monitorService) OwnAttempts(ctx context.Context, req *nodev1.OwnAttemptsRequest) (*nodev1.OwnAttemptsResponse, error) {
 	if err := (security{node: s.node}).checkCluster(req.GetClusterId()); err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	res, err := s.node.HoldForStop(ctx, req.GetStoppingNode())
-	return res, grpcerr.ToStatus(err)
+	return res, rpc.ToStatus(err)
 }

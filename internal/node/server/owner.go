@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
-	"writ/internal/api/shardwalk"
+	"writ/base/rpc"
+	"writ/internal/api/route"
 	"writ/sharding"
 	"writ/sharding/shardmap"
 )
@@ -26,12 +26,12 @@ func (s *Server) placedShards() (sharding.Map, error) {
 func atOwner[Resp any](ctx context.Context, a *admin, ref entity.Ref, answer func(shard uint32) (*Resp, error)) (*Resp, error) {
 	shards, err := a.node.placedShards()
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
-	return shardwalk.Owner(ctx, shards, ref, func(shard uint32) (*Resp, error) {
+	return route.AtOwner(ctx, shards, ref, func(shard uint32) (*Resp, error) {
 		res, err := answer(shard)
 		if err = a.node.noteSeal(shard, err); shardmap.IsSealed(err) {
-			return nil, grpcerr.ToStatus(err)
+			return nil, rpc.ToStatus(err)
 		}
 		return res, err
 	})
@@ -42,10 +42,10 @@ func atOwner[Resp any](ctx context.Context, a *admin, ref entity.Ref, answer fun
 // [shardmap.ErrSealed]. Otherwise the caller could mistake the split for a change of leader, and retry on the
 // parent.
 func (s *Server) noteSeal(shard uint32, err error) error {
-	if shardwalk.Sealed(err) {
+	if route.IsSealed(err) {
 		s.Table.NoteSealed(shard)
 	}
-	if shardwalk.NotExecuted(err) && s.Table.Sealed(shard) {
+	if route.NotExecuted(err) && s.Table.Sealed(shard) {
 		return shardmap.ErrSealed(shard)
 	}
 	return err

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/base/truncate"
+	"writ/base/textutil"
 	"writ/internal/node/localnode"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -33,7 +33,7 @@ func Pause(s *nodev1.MetaState, req *nodev1.PauseDestinationRequest, findKinds f
 	case len(s.GetPaused()) >= maxPaused:
 		return entity.Errorf(entity.Invalid, "%d destinations are paused, which is the maximum: pause a whole kind instead", maxPaused)
 	}
-	d.Reason = truncate.UTF8(d.GetReason(), maxReason)
+	d.Reason = textutil.Truncate(d.GetReason(), maxReason)
 	s.Paused = append(s.Paused, d)
 	return findKinds(d.GetKind())
 }

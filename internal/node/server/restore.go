@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/base/lineage"
-	"writ/base/pause"
+	"writ/base/metastate"
+	"writ/base/syncutil"
 	"writ/internal/node/localnode"
 	"writ/internal/services/backup/restore"
 	nodev1 "writ/proto/writ/node/v1"
@@ -46,7 +46,7 @@ func (a *admin) outwaitFastClocks(ctx context.Context, p *localnode.Parts) error
 	for def := range a.node.Registry.All() {
 		longest = max(longest, p.Window(def.Name()))
 	}
-	if !pause.For(ctx, lineage.Allowance(longest)) {
+	if !syncutil.Sleep(ctx, metastate.Allowance(longest)) {
 		return entity.Errorf(entity.NotExecuted, "the call has ended before the cluster was resumed")
 	}
 	return a.checkResumable(ctx, p)

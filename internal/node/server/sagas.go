@@ -18,10 +18,10 @@ import (
 	"writ/actors/entity"
 	"writ/actors/sink"
 	"writ/base/entityext"
-	"writ/base/grpcerr"
 	"writ/base/protoref"
-	"writ/base/timerrole"
-	"writ/base/truncate"
+	"writ/base/record"
+	"writ/base/rpc"
+	"writ/base/textutil"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -43,13 +43,13 @@ const (
 func (a *admin) ListSagas(ctx context.Context, req *nodev1.ListSagasRequest) (*nodev1.ListSagasResponse, error) {
 	store, err := a.storeIfLeading(ctx, req.GetShard())
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	if store == nil {
 		return forwardUnary(ctx, a, req.GetShard(), req, nodev1.AdminServiceClient.ListSagas)
 	}
 	res, err := a.node.listSagas(store, req)
-	return res, grpcerr.ToStatus(err)
+	return res, rpc.ToStatus(err)
 }
 
 // shardSagas asks a shard's leader for a page of its sagas, on this node's own behalf.
@@ -100,8 +100,8 @@ func (l *sagaListing) run() error {
 	states, open := l.req.GetStates(), saga.OpenStates()
 	// The ended sagas of a whole window usually outnumber the open ones by far, so decode them only if they are wanted.
 	withEnded := len(states) == 0 || slices.ContainsFunc(states, func(s string) bool { return !slices.Contains(open, s) })
-	wanted := func(role timerrole.Role) bool {
-		return role == timerrole.OpenSaga || (withEnded && role == timerrole.EndedSaga)
+	wanted := func(role record.TimerRole) bool {
+		return role == record.OpenSaga || (withEnded && role == record.EndedSaga)
 	}
 	l.res.Next = l.req.GetAfter()
 	for range readsPerResponse {
@@ -275,7 +275,7 @@ func payloadJSON(types stored.Types, p *recordv1.Payload) []byte {
 	out.SetEscapeHTML(false)
 	switch {
 	case p.GetType() == "" && len(p.GetData()) > 0: // a receiver's body
-		_ = out.Encode(truncate.UTF8(string(p.GetData()), maxReason))
+		_ = out.Encode(textutil.Truncate(string(p.GetData()), maxReason))
 	case p.GetSchema() != 0:
 		if j, err := types.JSON(&anypb.Any{TypeUrl: p.GetType(), Value: p.GetData()}, protojson.MarshalOptions{UseProtoNames: true}); err == nil {
 			_ = out.Encode(j.Whole())

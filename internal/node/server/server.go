@@ -8,8 +8,7 @@ import (
 	"writ/actors/apps"
 	"writ/actors/apps/remote"
 	"writ/actors/sink"
-	"writ/base/appmetrics"
-	"writ/base/codefailure"
+	"writ/base/observe"
 	"writ/base/problem"
 	"writ/connectors"
 	"writ/internal/api/gateway"
@@ -66,9 +65,9 @@ type Deps struct {
 	// hour.
 	Samples func() []*nodev1.Sample
 	// Application holds the last hour of the application's metrics on this node.
-	Application *appmetrics.History
+	Application *observe.History
 	// Failures holds the latest failures of user code on this node.
-	Failures *codefailure.Log
+	Failures *observe.FailureLog
 }
 
 // New returns a server that cannot answer calls until Register is called. Construction takes two steps

@@ -6,8 +6,8 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/base/grpcerr"
 	"writ/base/protoref"
+	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
@@ -20,33 +20,33 @@ func (a *admin) SettleCall(ctx context.Context, req *nodev1.SettleCallRequest) (
 func (a *admin) settleCall(ctx context.Context, shard uint32, req *nodev1.SettleCallRequest) (*nodev1.SettleCallResponse, error) {
 	p, leadership, err := a.leading(shard)
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	if leadership == nil {
 		return forwardUnary(ctx, a, shard, req, nodev1.AdminServiceClient.SettleCall)
 	}
 	res, err := p.Runtime.SettleCall(ctx, shard, req)
-	return res, grpcerr.ToStatus(err)
+	return res, rpc.ToStatus(err)
 }
 
 // CountCalls implements AdminService.
 func (a *admin) CountCalls(ctx context.Context, req *nodev1.CountCallsRequest) (*nodev1.CountCallsResponse, error) {
 	store, err := a.storeIfLeading(ctx, req.GetShard())
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	if store == nil {
 		return forwardUnary(ctx, a, req.GetShard(), req, nodev1.AdminServiceClient.CountCalls)
 	}
 	res, err := CountCalls(ctx, store, a.node.Sinks)
-	return res, grpcerr.ToStatus(err)
+	return res, rpc.ToStatus(err)
 }
 
 // EraseCallReasons implements AdminService.
 func (a *admin) EraseCallReasons(ctx context.Context, req *nodev1.EraseCallReasonsRequest) (*nodev1.EraseCallReasonsResponse, error) {
 	store, err := a.storeIfLeading(ctx, req.GetShard())
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	if store == nil {
 		return forwardUnary(ctx, a, req.GetShard(), req, nodev1.AdminServiceClient.EraseCallReasons)
@@ -64,5 +64,5 @@ func (a *admin) EraseCallReasons(ctx context.Context, req *nodev1.EraseCallReaso
 		_, err := a.node.Parts().Runtime.SettleCall(ctx, req.GetShard(), &nodev1.SettleCallRequest{Entity: protoref.Of(ref), EraseReasons: true})
 		return err
 	})
-	return res, grpcerr.ToStatus(err)
+	return res, rpc.ToStatus(err)
 }

@@ -8,10 +8,9 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/base/chain"
-	"writ/base/grpcerr"
 	"writ/base/protoref"
-	"writ/base/timerrole"
+	"writ/base/record"
+	"writ/base/rpc"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -65,7 +64,7 @@ type timerListing struct {
 	req   *nodev1.ListTimersRequest
 	now   int64
 	left  int
-	after timerrole.Position
+	after record.Position
 	page  []timerAt
 }
 
@@ -88,7 +87,7 @@ func (l *timerListing) add(position string, ref entity.Ref, name string, t *reco
 
 // byName reads a page in the order of entities and names. Only one entity's listing can include finished work.
 func (l *timerListing) byName() (more bool, err error) {
-	wanted := timerrole.Role.HoldsWork
+	wanted := record.TimerRole.HoldsWork
 	if l.entity() != (entity.Ref{}) && (!l.req.GetWithoutSagas() || l.req.GetAllProblems()) {
 		wanted = nil
 	}
@@ -114,17 +113,17 @@ func (l *timerListing) byTime() (more bool, _ error) {
 }
 
 // nextDue returns the next entries in the index of timers, and in that of finished work if the request includes sagas.
-func (l *timerListing) nextDue() (_ []timerrole.Due, more bool, _ error) {
+func (l *timerListing) nextDue() (_ []record.DueTimer, more bool, _ error) {
 	const limit = 1024 // the store is locked meanwhile
 	until := int64(math.MaxInt64)
 	if l.req.GetLateOnly() {
 		until = l.now
 	}
 	// The few timers of one tenant or kind may be anywhere in a large index.
-	if l.after == (timerrole.Position{}) && l.req.GetWithoutSagas() && l.req.GetTenant()+l.req.GetKind() != "" {
+	if l.after == (record.Position{}) && l.req.GetWithoutSagas() && l.req.GetTenant()+l.req.GetKind() != "" {
 		entries, complete, err := l.store.DueTimersOf(l.req.GetTenant(), l.req.GetKind(), pageTimers)
 		if complete || err != nil {
-			return slices.DeleteFunc(entries, func(d timerrole.Due) bool { return d.At > until }), false, err
+			return slices.DeleteFunc(entries, func(d record.DueTimer) bool { return d.At > until }), false, err
 		}
 	}
 	entries, _, err := l.store.DueTimers(l.after, until, limit)
@@ -133,13 +132,13 @@ func (l *timerListing) nextDue() (_ []timerrole.Due, more bool, _ error) {
 	}
 	finished, _, err := l.store.DueFinished(l.after, until, limit)
 	entries = append(entries, finished...)
-	slices.SortFunc(entries, func(a, b timerrole.Due) int { return a.Compare(b.Position) })
+	slices.SortFunc(entries, func(a, b record.DueTimer) int { return a.Compare(b.Position) })
 	return entries[:min(len(entries), limit)], len(entries) > 0, err
 }
 
 // timerGroup holds all that decides which handler a timer needs.
 type timerGroup struct {
-	role                       timerrole.Role
+	role                       record.TimerRole
 	kind, destination, message string
 	ofSaga, isCommand          bool
 }
@@ -150,7 +149,7 @@ func countTimers(ctx context.Context, store *persistence.Store, now int64, send 
 	var examples []*nodev1.TimerInfo
 	count := func(_ string, ref entity.Ref, name string, t *recordv1.Timer) {
 		g := timerGroup{
-			role: timerrole.Of(name, t), kind: ref.Kind, destination: t.GetDestination().GetKind(), message: t.GetMessage().GetType(),
+			role: record.RoleOf(name, t), kind: ref.Kind, destination: t.GetDestination().GetKind(), message: t.GetMessage().GetType(),
 			ofSaga: t.GetReply().GetSaga() != "", isCommand: t.GetRequest().GetCommand(),
 		}
 		if groups[g] == nil {
@@ -161,7 +160,7 @@ func countTimers(ctx context.Context, store *persistence.Store, now int64, send 
 		}
 		*groups[g].Count++
 	}
-	listed := func(role timerrole.Role) bool { return role.Rules().Listed }
+	listed := func(role record.TimerRole) bool { return role.Rules().Listed }
 	for after, more := "", true; more && err == nil; more = after != "" {
 		after, err = store.TimersWhere(entity.Ref{}, after, math.MaxInt, listed, count)
 		err = cmp.Or(err, ctx.Err())
@@ -181,9 +180,9 @@ func timerMatches(req *nodev1.ListTimersRequest, t timerAt, now int64) bool {
 	switch {
 	case !ownerMatches(req, t.ref):
 		return false
-	case req.GetWithoutSagas() && healthy && !timerrole.Of(t.name, t.timer).Rules().Listed:
+	case req.GetWithoutSagas() && healthy && !record.RoleOf(t.name, t.timer).Rules().Listed:
 		return false
-	case req.GetChain() != 0 && !chain.Same(t.timer.GetChain(), req.GetChain()):
+	case req.GetChain() != 0 && !record.SameChain(t.timer.GetChain(), req.GetChain()):
 		return false
 	case req.GetLateOnly() && t.timer.GetDue() > now:
 		return false
@@ -206,13 +205,13 @@ func (a *admin) ChangeTimer(ctx context.Context, req *nodev1.ChangeTimerRequest)
 func (a *admin) changeTimer(ctx context.Context, shard uint32, req *nodev1.ChangeTimerRequest) (*nodev1.ChangeTimerResponse, error) {
 	p, leadership, err := a.leading(shard)
 	if err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	if leadership == nil {
 		return forwardUnary(ctx, a, shard, req, nodev1.AdminServiceClient.ChangeTimer)
 	}
 	if err := p.Runtime.ChangeTimer(ctx, shard, req); err != nil {
-		return nil, grpcerr.ToStatus(err)
+		return nil, rpc.ToStatus(err)
 	}
 	return &nodev1.ChangeTimerResponse{}, nil
 }

@@ -3,23 +3,23 @@ package telemetry
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"writ/base/appmetrics"
+	"writ/base/observe"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 // applicationCollector exports the metrics that describe the application.
 type applicationCollector struct {
-	table    *appmetrics.Table
+	table    *observe.MetricTable
 	families map[nodev1.Series_Metric]family
 }
 
 // family is an exported metric, with the function that picks its labels from a key.
 type family struct {
 	desc   *prometheus.Desc
-	labels func(appmetrics.Key) []string
+	labels func(observe.Key) []string
 }
 
-func newApplicationCollector(table *appmetrics.Table) *applicationCollector {
+func newApplicationCollector(table *observe.MetricTable) *applicationCollector {
 	c := &applicationCollector{table: table, families: map[nodev1.Series_Metric]family{}}
 	// The names are those of a key's kind, name, part, outcome and reason. An empty name leaves its label out.
 	export := func(metric nodev1.Series_Metric, name, help string, names ...string) {
@@ -33,7 +33,7 @@ func newApplicationCollector(table *appmetrics.Table) *applicationCollector {
 		}
 		c.families[metric] = family{
 			desc:   prometheus.NewDesc(name, help, pick(names...), nil),
-			labels: func(k appmetrics.Key) []string { return pick(k.Kind, k.Name, k.Part, k.Outcome, k.Reason) },
+			labels: func(k observe.Key) []string { return pick(k.Kind, k.Name, k.Part, k.Outcome, k.Reason) },
 		}
 	}
 	export(nodev1.Series_MESSAGES, "writ_messages_total",
@@ -68,19 +68,19 @@ func (c *applicationCollector) Describe(out chan<- *prometheus.Desc) {
 // Prometheus sees no increase in a series that begins at 1.
 func (c *applicationCollector) Collect(out chan<- prometheus.Metric) {
 	all := c.table.All()
-	zeros := map[appmetrics.Key]bool{}
+	zeros := map[observe.Key]bool{}
 	for key, s := range all {
 		c.export(out, s)
 		for _, other := range key.OtherOutcomes() {
 			if all[other] == nil && !zeros[other] {
 				zeros[other] = true
-				c.export(out, appmetrics.NewSeries(other))
+				c.export(out, observe.NewSeries(other))
 			}
 		}
 	}
 }
 
-func (c *applicationCollector) export(out chan<- prometheus.Metric, s *appmetrics.Series) {
+func (c *applicationCollector) export(out chan<- prometheus.Metric, s *observe.Series) {
 	switch f, counts := c.families[s.Metric], s.Counts(); {
 	case f.desc == nil: // only the console uses it
 	case len(counts) == 1:
@@ -98,7 +98,7 @@ func exportedBuckets(counts []uint64) (total uint64, cumulative map[float64]uint
 	next := 1.0 / 2048
 	for bucket, n := range counts[:len(counts)-1] {
 		total += n
-		if appmetrics.UpperBound(bucket) < next {
+		if observe.UpperBound(bucket) < next {
 			continue
 		}
 		cumulative[next] = total

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"writ/base/trace"
+	"writ/base/observe"
 )
 
 func TestInvalidSettingsWarn(t *testing.T) {
@@ -55,7 +55,7 @@ func TestStandardVariables(t *testing.T) {
 				return
 			}
 			defer tracing.Close(t.Context())
-			tracing.Begin("", trace.Submit).End(nil)
+			tracing.Begin("", observe.SubmitSpan).End(nil)
 			if err := tracing.provider.ForceFlush(t.Context()); err != nil {
 				t.Fatal(err)
 			}

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/base/appmetrics"
+	"writ/base/observe"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -27,7 +27,7 @@ const (
 // Prometheus. It is safe for concurrent use.
 type History struct {
 	// Application is sampled at the same times.
-	Application *appmetrics.History
+	Application *observe.History
 
 	// These fields count the commands since the last sample: those that were refused because of overload, all
 	// others by latency bucket, and the failed ones among the latter. Refusals are quick, so they would make an

@@ -9,9 +9,9 @@ import (
 
 	"writ/actors"
 	"writ/actors/sink"
-	"writ/base/appmetrics"
-	"writ/base/caps"
-	"writ/base/lineage"
+	"writ/base/metastate"
+	"writ/base/observe"
+	"writ/base/system"
 	"writ/connectors"
 	"writ/internal/node/background"
 	"writ/internal/node/localnode"
@@ -26,7 +26,7 @@ type Metrics struct {
 	// Registry is what /metrics serves. Components with collectors of their own register them here.
 	Registry *prometheus.Registry
 	// Application holds the metrics whose labels come from the application.
-	Application *appmetrics.Table
+	Application *observe.MetricTable
 
 	runtime  *runtimeMetrics
 	meter    *meter
@@ -41,8 +41,8 @@ func NewMetrics() *Metrics {
 	meter := newMeter(r)
 	m := &Metrics{Registry: r, runtime: newRuntimeMetrics(r, meter.pending), meter: meter, requests: newRequests(), sinks: newSinkMetrics()}
 	r.MustRegister(m.requests.total, m.requests.seconds, m.sinks.replays, m.sinks.duplicates)
-	m.Application = appmetrics.NewTable()
-	m.History().Application = appmetrics.NewHistory(m.Application, time.Now())
+	m.Application = observe.NewMetricTable()
+	m.History().Application = observe.NewHistory(m.Application, time.Now())
 	r.MustRegister(newApplicationCollector(m.Application))
 	return m
 }
@@ -126,13 +126,13 @@ func (m *Metrics) Collect(s Sources) {
 	m.gauge("writ_backup_log_timestamp_seconds", "Unix time up to which the log is archived, updated once a minute; 0 if it is not archived.", nil,
 		func() float64 { return time.Duration(s.CurrentMeta().GetBackups().GetLog()).Seconds() })
 	m.gauge("writ_restore_timers_held", "1 while the timers of a restored cluster wait for writ cluster resume, or for lanes and sources to catch up.", nil,
-		func() float64 { return boolToFloat(lineage.TimersHeld(lineage.Latest(s.CurrentMeta()))) })
+		func() float64 { return boolToFloat(metastate.TimersHeld(metastate.LatestRestore(s.CurrentMeta()))) })
 	m.gauge("writ_clock_offset_seconds", "How far this node's wall clock is ahead of the nearest majority of the nodes' clocks; negative if it is behind.", nil,
 		func() float64 { return s.Clocks.Status().Offset.Seconds() })
 	m.Registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "writ_clock_incidents_total", Help: "Times that this node has stopped trusting its wall clock, because it jumped or was far from the majority.",
 	}, func() float64 { return float64(s.Clocks.Status().Incidents) }))
-	for name, c := range map[string]*caps.Cap{"memory": s.MemoryCap, "disk": s.DiskCap} {
+	for name, c := range map[string]*system.Cap{"memory": s.MemoryCap, "disk": s.DiskCap} {
 		labels := prometheus.Labels{"cap": name}
 		m.gauge("writ_cap_bytes", "Configured resource cap of this node; 0 if none is set.", labels, func() float64 { return float64(c.Max) })
 		m.gauge("writ_cap_used_bytes", "Current usage of a resource that has a cap.", labels, func() float64 { return float64(c.Used()) })

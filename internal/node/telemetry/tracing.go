@@ -17,10 +17,10 @@ import (
 	oteltrace "go.opentelemetry.io/otel/trace"
 
 	"writ/actors/entity"
-	"writ/base/trace"
+	"writ/base/observe"
 )
 
-// Tracing implements trace.Tracer with OpenTelemetry. It sends spans to a collector over OTLP in the
+// Tracing implements observe.Tracer with OpenTelemetry. It sends spans to a collector over OTLP in the
 // background. If the collector is unavailable, spans are dropped, and commands are not delayed.
 type Tracing struct {
 	provider *sdktrace.TracerProvider
@@ -77,9 +77,9 @@ func OpenTracing(cfg TracingConfig) *Tracing {
 	return &Tracing{provider: provider, tracer: provider.Tracer("writ", oteltrace.WithInstrumentationVersion(cfg.Version))}
 }
 
-// Tracer returns t as a trace.Tracer. If tracing is off, it returns a nil interface instead of an interface
+// Tracer returns t as a observe.Tracer. If tracing is off, it returns a nil interface instead of an interface
 // that holds a nil pointer.
-func (t *Tracing) Tracer() trace.Tracer {
+func (t *Tracing) Tracer() observe.Tracer {
 	if t == nil {
 		return nil
 	}
@@ -94,13 +94,13 @@ func (t *Tracing) Close(ctx context.Context) {
 	_ = t.provider.Shutdown(ctx)
 }
 
-// Begin implements trace.Tracer.
-func (t *Tracing) Begin(parent string, step trace.Step, attrs ...slog.Attr) trace.Span {
+// Begin implements observe.Tracer.
+func (t *Tracing) Begin(parent string, step observe.SpanName, attrs ...slog.Attr) observe.Span {
 	return t.start(remote(parent), step, attrs)
 }
 
-// Follow implements trace.Tracer.
-func (t *Tracing) Follow(parent string, step trace.Step, attrs ...slog.Attr) trace.Span {
+// Follow implements observe.Tracer.
+func (t *Tracing) Follow(parent string, step observe.SpanName, attrs ...slog.Attr) observe.Span {
 	ctx := remote(parent)
 	if !oteltrace.SpanContextFromContext(ctx).IsSampled() {
 		return nil
@@ -113,7 +113,7 @@ func remote(parent string) context.Context {
 	return propagation.TraceContext{}.Extract(context.Background(), propagation.MapCarrier{traceparent: parent})
 }
 
-func (t *Tracing) start(ctx context.Context, step trace.Step, attrs []slog.Attr) trace.Span {
+func (t *Tracing) start(ctx context.Context, step observe.SpanName, attrs []slog.Attr) observe.Span {
 	_, s := t.tracer.Start(ctx, string(step), oteltrace.WithSpanKind(kindOf(step)), oteltrace.WithAttributes(otelAttrs(attrs)...))
 	if !s.SpanContext().IsSampled() {
 		return nil
@@ -122,15 +122,15 @@ func (t *Tracing) start(ctx context.Context, step trace.Step, attrs []slog.Attr)
 }
 
 // kindOf returns the OpenTelemetry span kind of a step.
-func kindOf(step trace.Step) oteltrace.SpanKind {
+func kindOf(step observe.SpanName) oteltrace.SpanKind {
 	switch step {
-	case trace.Submit:
+	case observe.SubmitSpan:
 		return oteltrace.SpanKindServer
-	case trace.Send:
+	case observe.SendSpan:
 		return oteltrace.SpanKindProducer
-	case trace.Apply:
+	case observe.ApplySpan:
 		return oteltrace.SpanKindConsumer
-	case trace.Commit, trace.Fire:
+	case observe.CommitSpan, observe.FireSpan:
 	}
 	return oteltrace.SpanKindInternal
 }
@@ -138,17 +138,17 @@ func kindOf(step trace.Step) oteltrace.SpanKind {
 // span is a sampled span of OpenTelemetry.
 type span struct{ otel oteltrace.Span }
 
-// Traceparent implements trace.Span.
+// Traceparent implements observe.Span.
 func (s span) Traceparent() string {
 	carrier := propagation.MapCarrier{}
 	propagation.TraceContext{}.Inject(oteltrace.ContextWithSpan(context.Background(), s.otel), carrier)
 	return carrier[traceparent]
 }
 
-// Set implements trace.Span.
+// Set implements observe.Span.
 func (s span) Set(attrs ...slog.Attr) { s.otel.SetAttributes(otelAttrs(attrs)...) }
 
-// End implements trace.Span.
+// End implements observe.Span.
 func (s span) End(err error) {
 	if err != nil {
 		s.otel.SetStatus(codes.Error, text(err.Error()))

@@ -22,8 +22,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/base/format"
-	"writ/base/pause"
-	"writ/internal/api/shardwalk"
+	"writ/base/syncutil"
+	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -149,7 +149,7 @@ func repeat(ctx context.Context, interval time.Duration, do func(context.Context
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for do(ctx); pause.For(ctx, interval); {
+		for do(ctx); syncutil.Sleep(ctx, interval); {
 			do(ctx)
 		}
 	})
@@ -169,7 +169,7 @@ func (o Options) retry(ctx context.Context, step func() error) error {
 		began := time.Now()
 		err := step()
 		switch {
-		case shardwalk.Sealed(err), !transient(err):
+		case route.IsSealed(err), !transient(err):
 			return err
 		case since.IsZero():
 			since = time.Now()
@@ -181,7 +181,7 @@ func (o Options) retry(ctx context.Context, step func() error) error {
 			warned = true
 			o.Remark(fmt.Sprintf("trying for up to %v: %v", retryTimeout, err))
 		}
-		if !pause.For(ctx, pauses.NextBackOff()) {
+		if !syncutil.Sleep(ctx, pauses.NextBackOff()) {
 			return ctx.Err()
 		}
 	}
@@ -261,7 +261,7 @@ func (c *client) note(ctx context.Context) (noted []*nodev1.NoteIndexResponse, s
 	}
 	wg.Wait()
 	for i, s := range c.cut.Shards {
-		if shardwalk.Sealed(errs[i]) {
+		if route.IsSealed(errs[i]) {
 			sealed, errs[i] = append(sealed, s.Shard), nil
 		}
 	}

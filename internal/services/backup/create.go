@@ -11,9 +11,9 @@ import (
 	"slices"
 	"time"
 
-	"writ/base/bearer"
-	"writ/base/pause"
-	"writ/internal/api/shardwalk"
+	"writ/base/credential"
+	"writ/base/syncutil"
+	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/shardmap"
 )
@@ -38,7 +38,7 @@ const (
 type Options struct {
 	Cluster nodev1.BackupServiceClient
 	// Tokens supplies the tokens with which the copy of a shard outlasts the one that began it. It may be nil.
-	Tokens *bearer.Source
+	Tokens *credential.Token
 	// Full copies all shards, instead of reusing the files of earlier backups.
 	Full bool
 	// Retention is the policy by which backups will be pruned. A shard is copied again once its file is older
@@ -149,7 +149,7 @@ func (a *Archive) begin(ctx context.Context, id string) (end func(), err error) 
 		return nil, err
 	}
 	stop := repeat(ctx, 0, func(ctx context.Context) {
-		if pause.For(ctx, deadAfter/10) {
+		if syncutil.Sleep(ctx, deadAfter/10) {
 			// Ignore a failed renewal. If a prune then removes files of this backup, creation.check detects
 			// that.
 			_ = renew(ctx)
@@ -278,7 +278,7 @@ func (c *creation) complete(ctx context.Context) (err error) {
 		if i := slices.IndexFunc(c.cut.Shards, ShardCut.needsCopy); i >= 0 {
 			shard := c.cut.Shards[i].Shard
 			c.reportCopy(0)
-			if err = c.retry(ctx, func() error { return c.copy(ctx, shard) }); shardwalk.Sealed(err) {
+			if err = c.retry(ctx, func() error { return c.copy(ctx, shard) }); route.IsSealed(err) {
 				c.cut.replace(shard, 0)
 				continue
 			}

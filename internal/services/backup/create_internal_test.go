@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -26,7 +26,7 @@ func (s *slowShard) CopyShard(context.Context, *nodev1.CopyShardRequest, ...grpc
 }
 
 func (s *slowShard) Recv() (*nodev1.CopyShardResponse, error) {
-	if s.sent == s.chunks || !pause.For(s.t.Context(), time.Second) {
+	if s.sent == s.chunks || !syncutil.Sleep(s.t.Context(), time.Second) {
 		return nil, io.EOF
 	}
 	s.sent++

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/base/pause"
-	"writ/internal/api/shardwalk"
+	"writ/base/syncutil"
+	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -77,7 +77,7 @@ func (o Options) readMetaFor(ctx context.Context, cut Cut) (_ *nodev1.MetaState,
 		if err != nil || !slices.ContainsFunc(cut.Shards, unplaced) || time.Since(began) > replayTimeout {
 			return cut.Meta, err
 		}
-		if !pause.For(ctx, replayTimeout/20) {
+		if !syncutil.Sleep(ctx, replayTimeout/20) {
 			return nil, ctx.Err()
 		}
 	}
@@ -103,7 +103,7 @@ func (c *client) matches(ctx context.Context, s ShardCut) (matches bool, err err
 		return err
 	})
 	switch {
-	case shardwalk.Sealed(err): // its log may still be there
+	case route.IsSealed(err): // its log may still be there
 	case err != nil:
 		return false, err
 	case now.GetIndex() < s.Index:

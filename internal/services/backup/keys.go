@@ -10,9 +10,8 @@ import (
 
 	"filippo.io/age"
 
-	"writ/base/configfile"
-	"writ/base/durable"
 	"writ/base/system"
+	"writ/base/textutil"
 )
 
 const encrypted = ".age"
@@ -42,7 +41,7 @@ func NewKey(path string) (public string, err error) {
 		return "", errors.Join(err, f.Close(), os.Remove(path))
 	}
 	_, err = fmt.Fprintf(f, "# public key: %s\n%s\n", key.Recipient(), key)
-	return key.Recipient().String(), errors.Join(err, f.Sync(), f.Close(), durable.SyncDir(filepath.Dir(path)))
+	return key.Recipient().String(), errors.Join(err, f.Sync(), f.Close(), system.SyncDir(filepath.Dir(path)))
 }
 
 func readKeys(path string) (k keys, err error) {
@@ -52,7 +51,7 @@ func readKeys(path string) (k keys, err error) {
 	if strings.Contains(path, "AGE-SECRET-KEY-") { // the path is a secret key, which the error must not reveal
 		return k, errors.New("key file: name the file that has the key, not the key itself")
 	}
-	text, err := configfile.Read(path)
+	text, err := textutil.ReadFile(path)
 	if err == nil {
 		k, err = parseKeys(string(text))
 	}

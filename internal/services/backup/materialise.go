@@ -13,7 +13,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/base/durable"
 	"writ/base/protoref"
 	"writ/base/system"
 	"writ/internal/services/verify"
@@ -148,7 +147,7 @@ func (r *rebuild) wants(shard uint32) bool {
 }
 
 func (r *rebuild) fill(ctx context.Context) error {
-	if err := durable.MkdirAll(r.dir, 0o700); err != nil {
+	if err := system.MkdirAllSynced(r.dir, 0o700); err != nil {
 		return err
 	}
 	for i, s := range r.shards {

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/base/cron"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -154,7 +154,7 @@ func (a *Archive) checkCluster(ctx context.Context, o Options, id string) error 
 			return nil
 		case time.Since(began) >= refusalGrace:
 			return err
-		case !pause.For(ctx, refusalGrace/10):
+		case !syncutil.Sleep(ctx, refusalGrace/10):
 			return nil
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"google.golang.org/protobuf/encoding/protodelim"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/base/task"
 	"writ/persistence/consensus"
 	"writ/persistence/replica"
@@ -107,7 +107,7 @@ func (s *Server) CopyShard(ctx context.Context, r copier, share uint32, send fun
 				return err
 			}
 			frame = nil
-			if !pause.For(ctx, min(owed, maxCopyPause)) {
+			if !syncutil.Sleep(ctx, min(owed, maxCopyPause)) {
 				return ctx.Err()
 			}
 		}
@@ -123,7 +123,7 @@ func awaitCopy(ctx context.Context, r copier, send func(*nodev1.CopyShardRespons
 	var heartbeats sync.WaitGroup
 	heartbeats.Go(func() {
 		defer cancel()
-		for sendErr == nil && pause.For(ctx, maxCopyPause) {
+		for sendErr == nil && syncutil.Sleep(ctx, maxCopyPause) {
 			sendErr = send(&nodev1.CopyShardResponse{Size: max(r.FileBytes(), 1)}) // clients divide by the size
 		}
 	})

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/base/task"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
@@ -21,7 +21,7 @@ type largeShard struct{}
 func (largeShard) FileBytes() int64 { return 4 }
 
 func (s largeShard) Copy(ctx context.Context) (replica.BackupCopy, error) {
-	if !pause.For(ctx, time.Hour) {
+	if !syncutil.Sleep(ctx, time.Hour) {
 		return replica.BackupCopy{}, ctx.Err()
 	}
 	return replica.BackupCopy{ReadCloser: io.NopCloser(strings.NewReader("file")), Index: 7, Size: s.FileBytes(), Took: time.Hour}, nil
@@ -65,7 +65,7 @@ func TestShareCoversTheCopy(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			tasks := task.NewRunner(nil)
 			go func() {
-				for pause.For(t.Context(), time.Second/4) {
+				for syncutil.Sleep(t.Context(), time.Second/4) {
 					tasks.CountCalls(c.calls)
 				}
 			}()

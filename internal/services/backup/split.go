@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"writ/base/pause"
-	"writ/internal/api/shardwalk"
+	"writ/base/syncutil"
+	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
 )
@@ -129,7 +129,7 @@ func (c *client) readFrame(ctx context.Context, req *nodev1.ReadLogRequest) (*no
 	switch {
 	case res.GetGone() && c.leaderOnly:
 		return nil, &gapError{shard: req.GetOf().GetShard(), index: req.GetFirst()}
-	case res.GetGone(), shardwalk.Sealed(err):
+	case res.GetGone(), route.IsSealed(err):
 		return c.readAnyReplica(ctx, req, res.GetGone())
 	}
 	return res, err
@@ -168,7 +168,7 @@ func (c *client) readAnyReplica(ctx context.Context, req *nodev1.ReadLogRequest,
 			return nil, &gapError{req.GetOf().GetShard(), req.GetFirst(), silent}
 		case late:
 			return nil, status.Errorf(codes.Unavailable, "no node that may have the log of shard %d answers: %v", req.GetOf().GetShard(), failed)
-		case !pause.For(ctx, 100*time.Millisecond):
+		case !syncutil.Sleep(ctx, 100*time.Millisecond):
 			return nil, ctx.Err()
 		}
 	}

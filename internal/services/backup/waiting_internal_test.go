@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/internal/services/backup/objectstore"
 )
 
@@ -26,7 +26,7 @@ func TestTimeoutRestartsAfterWork(t *testing.T) {
 		}{{time.Hour, 3, true}, {time.Hour, 20, false}, {callTimeout, 20, false}} {
 			left := tt.failures
 			err := Options{}.withDefaults().retry(t.Context(), func() error {
-				pause.For(t.Context(), tt.takes)
+				syncutil.Sleep(t.Context(), tt.takes)
 				left--
 				if left < 0 {
 					return nil
@@ -44,7 +44,7 @@ func TestTimeoutRestartsAfterWork(t *testing.T) {
 type farStore struct{ objectstore.Store }
 
 func (s farStore) Get(ctx context.Context, name string) (io.ReadCloser, error) {
-	pause.For(ctx, time.Second)
+	syncutil.Sleep(ctx, time.Second)
 	return s.Store.Get(ctx, name)
 }
 

@@ -12,8 +12,8 @@ import (
 	"slices"
 	"time"
 
-	"writ/base/durable"
-	"writ/base/pause"
+	"writ/base/syncutil"
+	"writ/base/system"
 )
 
 const (
@@ -191,14 +191,14 @@ func micros(b []byte) int64 { return int64(binary.BigEndian.Uint64(b)) }
 func (m *Monitor) Keep(ctx context.Context, path string) {
 	var saved memory
 	for failing, last := false, false; !last; {
-		last = !pause.For(ctx, saveEvery)
+		last = !syncutil.Sleep(ctx, saveEvery)
 		now := m.memory()
 		unchanged := slices.Equal(now.periods, saved.periods) && now.believed.Sub(saved.believed).Abs() <= MaxOffset
 		if len(now.periods)+len(saved.periods) == 0 || unchanged && !last {
 			continue
 		}
 		header := appendMicros(nil, now.believed.Add(now.at).UnixMicro(), now.estimate.Add(now.at).UnixMicro())
-		err := durable.WriteFile(path, appendPeriods(header, now.periods, now.believed), 0o600)
+		err := system.WriteFileSynced(path, appendPeriods(header, now.periods, now.believed), 0o600)
 		if err == nil {
 			saved = now
 		} else if !failing {

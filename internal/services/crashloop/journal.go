@@ -16,8 +16,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"writ/base/durable"
-	"writ/base/longlock"
+	"writ/base/syncutil"
 	"writ/base/system"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -36,8 +35,8 @@ type Journal struct {
 	wake    chan struct{} // tells Run that counts were cleared; it has a buffer of one
 
 	// Take the three locks below in the order of their declaration. Message handlers wait only for mu.
-	sharing longlock.Mutex // held while counts are sent to the meta group
-	saving  sync.Mutex     // held while the file is written
+	sharing syncutil.LongMutex // held while counts are sent to the meta group
+	saving  sync.Mutex         // held while the file is written
 	mu      sync.Mutex
 
 	closed  bool // guarded by j.saving; once set, another process may own the directory
@@ -279,5 +278,5 @@ func (j *Journal) save() (err error) {
 			j.unsaved = true
 		}
 	}()
-	return durable.WriteFile(j.path, text, 0o600)
+	return system.WriteFileSynced(j.path, text, 0o600)
 }

@@ -18,7 +18,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/entityext"
-	"writ/base/truncate"
+	"writ/base/textutil"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -75,7 +75,7 @@ func (r *runner) attemptAll(ctx context.Context, s *nodev1.StoredJob, targets []
 	for i, res := range results {
 		calls += res.calls
 		t := targets[i]
-		res.message = truncate.UTF8(res.message, maxText)
+		res.message = textutil.Truncate(res.message, maxText)
 		if res.outcome == "" {
 			t.InDoubt = t.GetInDoubt() || res.inDoubt && s.GetRunner() != ""
 			step.Targets = append(step.Targets, t)

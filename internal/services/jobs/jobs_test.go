@@ -15,7 +15,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/cli"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
@@ -92,7 +92,7 @@ func (c *cluster) await(name string, reached func(*nodev1.Job) bool) *nodev1.Job
 // awaitMetric waits until the first node's metrics have a line.
 func (c *cluster) awaitMetric(line string) {
 	c.t.Helper()
-	wait.For(c.t, func(context.Context) ([]byte, error) {
+	testutil.WaitFor(c.t, func(context.Context) ([]byte, error) {
 		res, err := http.Get("http://" + c.Addresses(c.nodes[0]).HTTP + "/metrics")
 		if err != nil {
 			return nil, err

@@ -12,8 +12,8 @@ import (
 	"sync"
 
 	"writ/actors/entity"
-	"writ/base/durable"
 	"writ/base/entityext"
+	"writ/base/system"
 	"writ/base/task"
 )
 
@@ -58,7 +58,7 @@ func (c *comparisons) add(shard uint32) error {
 	if err != nil {
 		return err
 	}
-	return durable.WriteFile(c.path, data, 0o640)
+	return system.WriteFileSynced(c.path, data, 0o640)
 }
 
 func (c *comparisons) forget() error {

@@ -6,7 +6,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/entityext"
-	"writ/base/indexkey"
+	"writ/base/fieldtype"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -23,7 +23,7 @@ func (s *Service) withIndexKeys(sel *writv1.Selection) (*writv1.Selection, proto
 		if text == nil || *text == "" {
 			continue
 		}
-		key, err := indexkey.Parse(field, *text)
+		key, err := fieldtype.ParseIndexKey(field, *text)
 		if err != nil {
 			return nil, nil, entity.Errorf(entity.Invalid, "index %q: %v", sel.GetIndex(), err)
 		}
@@ -45,5 +45,5 @@ func indexText(def *entity.Definition, stored *recordv1.IndexValue) string {
 	if revision, _ := def.IndexRevision(stored.GetName()); field == nil || revision != stored.GetRevision() {
 		return stored.GetValue()
 	}
-	return indexkey.Text(field, stored.GetValue())
+	return fieldtype.IndexKeyText(field, stored.GetValue())
 }

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"writ/actors/entity"
-	"writ/base/timerrole"
-	"writ/internal/api/shardwalk"
+	"writ/base/record"
+	"writ/internal/api/route"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -31,7 +31,7 @@ func (s *Service) groups(ctx context.Context, tenant string, req *nodev1.SearchG
 	if err != nil {
 		return nil, err
 	}
-	parts, err := shardwalk.All(ctx, shards, func(ctx context.Context, shard uint32) (*nodev1.GroupsPart, error) {
+	parts, err := route.AllShards(ctx, shards, func(ctx context.Context, shard uint32) (*nodev1.GroupsPart, error) {
 		res, err := s.ask(ctx, &nodev1.SearchRequest{Shard: shard, Tenant: tenant, Leader: true, Call: &nodev1.SearchRequest_Groups{Groups: req}})
 		return res.GetGroups(), err
 	})
@@ -83,7 +83,7 @@ func searchGroups(store *persistence.Store, tenant string, req *nodev1.SearchGro
 		part.EventsStopped, err = eventsWaiting(store, persistence.StoppedLanes, tenant)
 	}
 	if err == nil {
-		part.SagasOpen, err = store.TenantHasTimer(tenant, timerrole.OpenSagaPrefix, len(timerrole.OpenSagaPrefix)+timerrole.SagaIDLength)
+		part.SagasOpen, err = store.TenantHasTimer(tenant, record.OpenSagaPrefix, len(record.OpenSagaPrefix)+record.SagaIDLength)
 	}
 	return &nodev1.SearchResponse{Groups: part}, err
 }

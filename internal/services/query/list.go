@@ -15,8 +15,8 @@ import (
 
 	"writ/actors/apps/journal"
 	"writ/actors/entity"
-	"writ/base/indexkey"
-	"writ/internal/api/shardwalk"
+	"writ/base/fieldtype"
+	"writ/internal/api/route"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -53,7 +53,7 @@ func (s *Service) List(ctx context.Context, tenant string, req *writv1.ListReque
 	entities, last := merge(parts, int(size), s.bytes)
 	if field != nil {
 		for _, e := range entities {
-			e.IndexValue = indexkey.Text(field, e.GetIndexValue())
+			e.IndexValue = fieldtype.IndexKeyText(field, e.GetIndexValue())
 		}
 	}
 	res := &writv1.ListResponse{Entities: entities, Age: all.GetAge(), Unindexed: all.GetUnindexed()}
@@ -125,7 +125,7 @@ func (s *Service) askShards(ctx context.Context, tenant string, shards sharding.
 	// what fits into the page.
 	var mu sync.Mutex
 	large := &nodev1.SearchResponse{}
-	parts, err := shardwalk.All(ctx, shards, func(ctx context.Context, shard uint32) (*nodev1.SearchResponse, error) {
+	parts, err := route.AllShards(ctx, shards, func(ctx context.Context, shard uint32) (*nodev1.SearchResponse, error) {
 		var held reservation
 		defer held.free()
 		share := shareOf(list, shards.Tree(), shard)

@@ -13,7 +13,7 @@ import (
 	"writ/actors/apps/journal"
 	"writ/actors/apps/schema"
 	"writ/actors/entity"
-	"writ/internal/api/shardwalk"
+	"writ/internal/api/route"
 	"writ/persistence"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
@@ -34,7 +34,7 @@ func (s *Service) CountStored(ctx context.Context, req *nodev1.CountStoredReques
 	if len(req.GetDescriptors()) > 0 {
 		return s.checkValues(ctx, shards, req)
 	}
-	parts, err := shardwalk.All(ctx, shards, func(ctx context.Context, shard uint32) (storedKinds, error) {
+	parts, err := route.AllShards(ctx, shards, func(ctx context.Context, shard uint32) (storedKinds, error) {
 		return s.countShard(ctx, shard, req)
 	})
 	all := storedKinds{}

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"writ/actors/entity"
-	"writ/internal/api/shardwalk"
+	"writ/internal/api/route"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -16,7 +16,7 @@ func (s *Service) Usage(ctx context.Context) (map[string]*nodev1.TenantStorage, 
 	if err != nil {
 		return nil, err
 	}
-	parts, err := shardwalk.All(ctx, shards, s.usageOf)
+	parts, err := route.AllShards(ctx, shards, s.usageOf)
 	all := map[string]*nodev1.TenantStorage{}
 	for _, part := range parts {
 		addStorage(all, part)

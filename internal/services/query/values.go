@@ -14,8 +14,8 @@ import (
 	"writ/actors/apps/schema"
 	"writ/actors/entity"
 	"writ/base/fieldtype"
-	"writ/base/timerrole"
-	"writ/internal/api/shardwalk"
+	"writ/base/record"
+	"writ/internal/api/route"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -25,7 +25,7 @@ import (
 // checkValues finds the stored values of a kind that do not fit the declarations in the request's descriptors.
 func (s *Service) checkValues(ctx context.Context, shards sharding.Map, req *nodev1.CountStoredRequest) (*nodev1.CountStoredResponse, error) {
 	all := &nodev1.BadValues{}
-	parts, err := shardwalk.All(ctx, shards, func(ctx context.Context, shard uint32) (*nodev1.BadValues, error) {
+	parts, err := route.AllShards(ctx, shards, func(ctx context.Context, shard uint32) (*nodev1.BadValues, error) {
 		found := &nodev1.BadValues{}
 		for at := new(nodev1.UsagePlace); at != nil; {
 			step := &nodev1.SearchRequest_Stored{Stored: &nodev1.SearchStored{Request: req, After: at}}
@@ -111,8 +111,8 @@ func (s *valueScan) nextEntry() error {
 func (s *valueScan) nextTimers() error {
 	after := strings.TrimPrefix(s.entry, inTimers)
 	s.entry = ""
-	next, err := s.store.TimersWhere(s.at, after, timersAtOnce, timerrole.Role.HoldsWork, func(_ string, _ entity.Ref, name string, t *recordv1.Timer) {
-		if timerrole.Of(name, t) != timerrole.Schedule { // a deploy replaces those
+	next, err := s.store.TimersWhere(s.at, after, timersAtOnce, record.TimerRole.HoldsWork, func(_ string, _ entity.Ref, name string, t *recordv1.Timer) {
+		if record.RoleOf(name, t) != record.Schedule { // a deploy replaces those
 			s.check("timer", name, t.GetMessage().GetType(), t.GetMessage().GetData())
 		}
 		for _, p := range saga.Messages(t.GetSaga()) {

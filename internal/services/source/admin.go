@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/base/pause"
-	"writ/base/storedtext"
+	"writ/base/record"
+	"writ/base/syncutil"
 	"writ/connectors"
 	"writ/internal/api/auth"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -40,7 +40,7 @@ func (s *Sources) Status(ctx context.Context, req *sourcev1.StatusRequest) (*sou
 	if err != nil {
 		return nil, err
 	}
-	res := &sourcev1.StatusResponse{Intake: in, Type: d.system, Paused: state.GetSources()[req.GetName()].GetPaused(), Stopped: storedtext.SourceStopped(in)}
+	res := &sourcev1.StatusResponse{Intake: in, Type: d.system, Paused: state.GetSources()[req.GetName()].GetPaused(), Stopped: record.SourceStopped(in)}
 	if d.verifier != nil {
 		held := &sourcev1.Problems{}
 		if err := s.read(ctx, d.intake, writv1.Consistency_LINEARIZABLE, &sourcev1.ListHeld{}, held); err != nil {
@@ -152,7 +152,7 @@ func (s *Sources) Retry(ctx context.Context, req *sourcev1.RetryRequest) (*sourc
 	res, deadline := &sourcev1.RetryResponse{}, time.Now().Add(settleWait)
 	for _, number := range req.GetNumbers() {
 		p, err := s.readProblem(ctx, d.intake, number)
-		for err == nil && p.GetState() == sourcev1.Problem_RETRYING && time.Now().Before(deadline) && pause.For(ctx, settlePoll) {
+		for err == nil && p.GetState() == sourcev1.Problem_RETRYING && time.Now().Before(deadline) && syncutil.Sleep(ctx, settlePoll) {
 			p, err = s.readProblem(ctx, d.intake, number)
 		}
 		if err != nil {
@@ -240,7 +240,7 @@ func (s *Sources) awaitForgotten(ctx context.Context, intake entity.Ref) error {
 		if list := in.GetList(); err != nil || list.GetPagesAnswered() == list.GetPages() && (len(left) == 0 || left[0].GetNumber() > list.GetForgetThrough()) {
 			return err
 		}
-		if time.Now().After(deadline) || !pause.For(ctx, settlePoll) {
+		if time.Now().After(deadline) || !syncutil.Sleep(ctx, settlePoll) {
 			return entity.Errorf(entity.OutcomeUnknown, "the problems are still being deleted in the background: repeat the command to wait for that")
 		}
 	}
@@ -271,7 +271,7 @@ func (s *Sources) Seek(ctx context.Context, req *sourcev1.SeekRequest) (*sourcev
 	res := &sourcev1.SeekResponse{Before: in.GetPositions(), After: map[string]string{}, Done: req.GetConfirmed()}
 	batch := &sourcev1.Batch{After: in.GetBatches()}
 	if to != "current" {
-		seeking := connectors.WithStopped(withRestore(ctx, state, in), storedtext.SourceStopped(in))
+		seeking := connectors.WithStopped(withRestore(ctx, state, in), record.SourceStopped(in))
 		if batch.Positions, err = d.reader.Seek(seeking, in.GetPositions(), to); err != nil {
 			return nil, entity.Errorf(entity.Invalid, "source %s cannot continue at %.100q: %v", name, to, err)
 		}

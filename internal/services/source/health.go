@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/base/storedtext"
+	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 )
@@ -42,9 +42,9 @@ func (s *Sources) localFault(state *nodev1.MetaState, name string) error {
 // currentFailure returns the failure that the intake has stored for the source's reader, which fetches
 // records from Kafka or PostgreSQL. For a webhook source or a paused source it returns "", because no reader
 // is running and a stored failure would be out of date. As an exception, a failure that only an operator can
-// clear (see storedtext.SourceStopped) is returned for a paused source too.
+// clear (see record.SourceStopped) is returned for a paused source too.
 func currentFailure(d *definition, stored *nodev1.Definition, in *sourcev1.Intake) string {
-	if d.verifier != nil || stored.GetPaused() && !storedtext.SourceStopped(in) {
+	if d.verifier != nil || stored.GetPaused() && !record.SourceStopped(in) {
 		return ""
 	}
 	return in.GetFailure()
@@ -119,7 +119,7 @@ func (s *Sources) Check(ctx context.Context, name string) error {
 	if err != nil {
 		return fmt.Errorf("its stored state cannot be read: %w", err)
 	}
-	if storedtext.SourceStopped(in) {
+	if record.SourceStopped(in) {
 		return errors.New(in.GetFailure())
 	}
 	if err := d.reader.Verify(ctx, in.GetPositions()); err != nil {

@@ -20,7 +20,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/format"
-	"writ/base/storedtext"
+	"writ/base/record"
 	"writ/connectors"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -424,7 +424,7 @@ func TestStopOutlastsItsCause(t *testing.T) {
 			s.serve(ctx, s.cfg.Meta(), "in")
 			cancel()
 		}
-		if reader.reads != 1 || !b.state.GetStopped() || !storedtext.SaysStopped(b.state.GetFailure()) {
+		if reader.reads != 1 || !b.state.GetStopped() || !record.SaysStopped(b.state.GetFailure()) {
 			t.Errorf("the source was read %d times, and its failure is %q", reader.reads, b.state.GetFailure())
 		}
 	})

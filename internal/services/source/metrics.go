@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"writ/actors/entity"
-	"writ/base/storedtext"
+	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 	writv1 "writ/proto/writ/v1"
@@ -130,7 +130,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		} {
 			out <- prometheus.MustNewConstMetric(c.records, prometheus.CounterValue, float64(n), name, outcome)
 		}
-		gauge(c.stopped, boolToFloat(failure != "" && storedtext.SourceStopped(in)))
+		gauge(c.stopped, boolToFloat(failure != "" && record.SourceStopped(in)))
 		if behind := s.backlogOf(name); behind != nil && !stored.GetPaused() {
 			gauge(c.lag, behind.lag().Seconds())
 			if records := behind.remaining.Load(); records != nil {

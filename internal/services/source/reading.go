@@ -16,9 +16,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/base/lineage"
-	"writ/base/pause"
-	"writ/base/storedtext"
+	"writ/base/metastate"
+	"writ/base/record"
+	"writ/base/syncutil"
 	"writ/connectors"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -47,10 +47,10 @@ func (s *Sources) Run(ctx context.Context) {
 		format   uint32
 	}
 	var running map[version]context.CancelFunc
-	for pause.For(ctx, manageInterval) {
+	for syncutil.Sleep(ctx, manageInterval) {
 		state := s.cfg.Meta()
 		if len(running)+len(state.GetSources()) == 0 {
-			pause.For(ctx, 3*manageInterval) // a cluster without sources need not wake so often
+			syncutil.Sleep(ctx, 3*manageInterval) // a cluster without sources need not wake so often
 		}
 		wanted := map[version]context.CancelFunc{}
 		for name, stored := range state.GetSources() {
@@ -98,7 +98,7 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 		defer s.backlogs.CompareAndDelete(name, behind)
 	}
 	delays := backoff.ExponentialBackOff{InitialInterval: minBackoff, Multiplier: 2, MaxInterval: maxBackoff}
-	for wait := time.Duration(0); ctx.Err() == nil && pause.For(ctx, wait); {
+	for wait := time.Duration(0); ctx.Err() == nil && syncutil.Sleep(ctx, wait); {
 		wait = delays.NextBackOff()
 		in, err := s.readIntake(ctx, d.intake)
 		if err != nil {
@@ -118,7 +118,7 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 		if d.system == "webhook" || state.GetSources()[name].GetPaused() {
 			return
 		}
-		if storedtext.SourceStopped(in) {
+		if record.SourceStopped(in) {
 			wait = stoppedPoll
 			delays.Reset()
 			continue
@@ -179,7 +179,7 @@ func (s *Sources) Intake(name string) entity.Ref {
 // withRestore returns a context that tells a reader the epoch of the cluster's latest restore from a backup.
 // It returns ctx unchanged if the source was created after that restore.
 func withRestore(ctx context.Context, state *nodev1.MetaState, in *sourcev1.Intake) context.Context {
-	restore, existed := lineage.Latest(state), len(in.GetPositions()) > 0
+	restore, existed := metastate.LatestRestore(state), len(in.GetPositions()) > 0
 	if created := in.GetList().GetCreatedAt(); created != nil {
 		existed = created.AsTime().UnixNano() < restore.GetRestoredAt()
 	}
@@ -193,9 +193,9 @@ func withRestore(ctx context.Context, state *nodev1.MetaState, in *sourcev1.Inta
 func failureOf(name string, err error) string {
 	if errors.Is(err, connectors.ErrStopped) {
 		why := strings.Replace(err.Error(), connectors.ErrStopped.Error()+": ", "", 1)
-		return short(fmt.Sprintf(`%s%s. Choose where it continues with "writ sources seek %s --to …"`, storedtext.StoppedPrefix, why, name))
+		return short(fmt.Sprintf(`%s%s. Choose where it continues with "writ sources seek %s --to …"`, record.StoppedPrefix, why, name))
 	}
-	if storedtext.SaysStopped(err.Error()) {
+	if record.SaysStopped(err.Error()) {
 		return short("cannot read: " + err.Error())
 	}
 	return short(err.Error())
@@ -270,7 +270,7 @@ func (r *reading) commit(ctx context.Context, batch *sourcev1.Batch) error {
 		if err == nil {
 			r.batches, r.failure = batch.GetAfter()+1, batch.GetFailure()
 		}
-		if reason := entity.ReasonOf(err); reason != entity.Overloaded && reason != entity.NotExecuted || !pause.For(ctx, minBackoff) {
+		if reason := entity.ReasonOf(err); reason != entity.Overloaded && reason != entity.NotExecuted || !syncutil.Sleep(ctx, minBackoff) {
 			return err
 		}
 	}

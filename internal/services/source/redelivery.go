@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"writ/actors/entity"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/connectors"
 	sourcev1 "writ/proto/writ/source/v1"
 	writv1 "writ/proto/writ/v1"
@@ -106,7 +106,7 @@ func (s *Sources) keep(ctx context.Context, d *definition, webhook *sourcev1.Pro
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
 	err := store(ctx)
-	for err != nil && pause.For(ctx, manageInterval) {
+	for err != nil && syncutil.Sleep(ctx, manageInterval) {
 		err = store(ctx)
 	}
 	if err != nil {
@@ -145,7 +145,7 @@ func (s *Sources) finishHeld(ctx context.Context, name string) {
 	defer func() { _ = attempts.Wait() }() // no attempt returns an error
 	var busy sync.Map                      // the entities whose webhooks are being attempted
 	var resting sync.Map                   // the identities of the webhooks that are in the pause after an attempt
-	for pause.For(ctx, shortestPause) {
+	for syncutil.Sleep(ctx, shortestPause) {
 		d, err := s.definition(s.cfg.Meta(), name) // a deploy can change what the routes lead to
 		if err != nil {
 			continue // if this lasts, the webhooks' timers list them

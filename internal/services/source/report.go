@@ -8,7 +8,7 @@ import (
 
 	"writ/actors/entity"
 	clusterproblem "writ/base/problem"
-	"writ/base/storedtext"
+	"writ/base/record"
 	"writ/connectors"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -46,7 +46,7 @@ func (s *Sources) Problems(node string, stateIfLed func(entity.Ref) []byte) (lis
 		}
 		behind := s.backlogOf(name)
 		switch failure := currentFailure(d, stored, in); {
-		case failure != "" && storedtext.SourceStopped(in):
+		case failure != "" && record.SourceStopped(in):
 			report(clusterproblem.SourceStopped, "", failure)
 		case failure != "":
 			report(clusterproblem.SourceFailing, "", failure)

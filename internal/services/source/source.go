@@ -16,7 +16,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/entityext"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	"writ/connectors"
 	"writ/internal/api/gateway"
 	nodev1 "writ/proto/writ/node/v1"
@@ -173,7 +173,7 @@ func (s *Sources) submit(ctx context.Context, ref entity.Ref, command, reply pro
 	res, err := s.forward(ctx, &nodev1.ForwardRequest{Tenant: ref.Tenant, Call: &nodev1.ForwardRequest_Submit{
 		Submit: &writv1.SubmitRequest{Entity: &writv1.EntityRef{Kind: ref.Kind, Id: ref.ID}, Command: packed},
 	}})
-	if rejection := grpcerr.RejectionOf(res.GetSubmit()); rejection != nil {
+	if rejection := rpc.RejectionOf(res.GetSubmit()); rejection != nil {
 		return rejection
 	}
 	if err != nil || reply == nil {

@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"writ/actors/entity"
-	"writ/base/storedtext"
+	"writ/base/record"
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
@@ -14,7 +14,7 @@ func OutcomeUnknown(p *sourcev1.Problem) bool {
 	if p != nil && p.OutcomeUnknown != nil {
 		return p.GetOutcomeUnknown()
 	}
-	return p.GetRejected() && storedtext.ReplyUnfinished(p.GetReason())
+	return p.GetRejected() && record.ReplyUnfinished(p.GetReason())
 }
 
 // markRejected marks the problem p as rejected. Its outcome is unknown if the rejection says that a deferred reply

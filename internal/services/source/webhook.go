@@ -14,7 +14,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/commandjson"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	"writ/connectors"
 	"writ/connectors/webhook"
 	nodev1 "writ/proto/writ/node/v1"
@@ -219,7 +219,7 @@ func (h *hook) describe(record connectors.Record, ownKey bool) {
 	if h.answer != nil {
 		h.refusal, r.Replayed = nil, h.answer.GetReplayed()
 	}
-	switch rejection := grpcerr.RejectionOf(h.answer); {
+	switch rejection := rpc.RejectionOf(h.answer); {
 	case h.answer == nil:
 		r.Outcome, r.Problem = sourcev1.Report_UNREADABLE, problem(record.Name, record.Body, refusal)
 	case rejection != nil && h.command != nil:

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 )
 
 // startInterval is the pause between a starting node's attempts, for which calls may be waiting.
@@ -15,19 +15,19 @@ const startInterval = 50 * time.Millisecond
 func (g *Guard) watchPeers(ctx context.Context) {
 	// Gossip learns all members from the first one that it reaches.
 	for len(g.cfg.Peers()) == 0 && !g.cfg.CaughtUp() {
-		if !pause.For(ctx, startInterval) {
+		if !syncutil.Sleep(ctx, startInterval) {
 			return
 		}
 	}
 	// The first attempts can fail while this node is still connecting.
 	first, cancel := context.WithTimeout(ctx, answerTimeout)
 	decided := g.updateOpen(first)
-	for !decided && pause.For(first, startInterval) {
+	for !decided && syncutil.Sleep(first, startInterval) {
 		decided = g.updateOpen(first)
 	}
 	cancel()
 	close(g.asked)
-	for pause.For(ctx, refreshInterval) {
+	for syncutil.Sleep(ctx, refreshInterval) {
 		g.updateOpen(ctx)
 	}
 }

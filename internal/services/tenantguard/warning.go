@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/internal/api/auth"
 )
 
@@ -42,7 +42,7 @@ func (g *Guard) CheckTable(ctx context.Context) error {
 	if !g.cfg.Credentials.Required() || g.cfg.Credentials.HasWriter(auth.DefaultTenant) {
 		return nil
 	}
-	for pause.For(ctx, startInterval) {
+	for syncutil.Sleep(ctx, startInterval) {
 		if !g.hasAsked() || !g.cfg.CaughtUp() {
 			continue
 		}
@@ -99,7 +99,7 @@ func runsInDefault(def *entity.Definition) bool {
 func (g *Guard) logWarnings(ctx context.Context) {
 	type reasons struct{ noWriter, scheduled bool }
 	var judged reasons
-	for interval := refreshInterval; pause.For(ctx, interval); {
+	for interval := refreshInterval; syncutil.Sleep(ctx, interval); {
 		if !g.cfg.CaughtUp() {
 			continue
 		}

@@ -10,7 +10,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/protoref"
-	"writ/internal/api/shardwalk"
+	"writ/internal/api/route"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -195,7 +195,7 @@ func (e laneEnd) other() entity.Ref {
 // given shard. If that shard has split, it reads each end from the descendant that now owns it.
 func (p *pass) lookUpOwners(ctx context.Context, tree sharding.Tree, shard uint32, class Class, names []persistence.LaneName) (map[persistence.LaneName]*nodev1.AuditLane, error) {
 	ends := make(map[persistence.LaneName]*nodev1.AuditLane, len(names))
-	err := shardwalk.Descend(ctx, tree, shard, func(shard uint32) error {
+	err := route.Descend(ctx, tree, shard, func(shard uint32) error {
 		own := slices.DeleteFunc(slices.Clone(names), func(name persistence.LaneName) bool {
 			return !shardmap.Owns(tree, shard, laneEnd{name, class}.other())
 		})

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"writ/base/lineage"
-	"writ/internal/api/shardwalk"
+	"writ/base/metastate"
+	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -20,7 +20,7 @@ func (a *Auditor) CountEvents(ctx context.Context) (*nodev1.CountEventsResponse,
 	for i, counter := range [...]func(*recordv1.Counters) uint64{
 		(*recordv1.Counters).GetConfirmed, (*recordv1.Counters).GetApplied, (*recordv1.Counters).GetNumbered,
 	} {
-		answers, err := shardwalk.All(ctx, a.cluster.Map(), func(ctx context.Context, shard uint32) (*nodev1.LookupLanesResponse, error) {
+		answers, err := route.AllShards(ctx, a.cluster.Map(), func(ctx context.Context, shard uint32) (*nodev1.LookupLanesResponse, error) {
 			return a.cluster.LookupLanes(ctx, &nodev1.LookupLanesRequest{Shard: shard})
 		})
 		if err != nil {
@@ -33,7 +33,7 @@ func (a *Auditor) CountEvents(ctx context.Context) (*nodev1.CountEventsResponse,
 		}
 	}
 	totals := &nodev1.CountEventsResponse{Acknowledged: sums[0], Emitted: sums[2], Skipped: &skipped}
-	surplus, known := lineage.AppliedSurplus(a.cluster.Meta())
+	surplus, known := metastate.AppliedSurplus(a.cluster.Meta())
 	if !known {
 		return totals, nil
 	}

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/client"
-	"writ/base/pause"
-	"writ/internal/api/shardwalk"
+	"writ/base/syncutil"
+	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -65,10 +65,10 @@ func (p *patience) repeat(ctx context.Context, try func() (keepTrying time.Durat
 	for {
 		began := time.Now()
 		keepTrying, err := try()
-		if reason := ReasonOf(status.Convert(err)); !shardwalk.Sealed(err) && (reason == client.ReasonNotExecuted || reason == client.ReasonOutcomeUnknown) {
+		if reason := ReasonOf(status.Convert(err)); !route.IsSealed(err) && (reason == client.ReasonNotExecuted || reason == client.ReasonOutcomeUnknown) {
 			keepTrying = p.limit
 		}
-		if p.spent >= min(keepTrying, p.limit) || !pause.For(ctx, 200*time.Millisecond) {
+		if p.spent >= min(keepTrying, p.limit) || !syncutil.Sleep(ctx, 200*time.Millisecond) {
 			return err
 		}
 		p.spent += min(time.Since(began), maxWaitPerTry)

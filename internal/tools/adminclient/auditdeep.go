@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/base/userjson"
+	"writ/base/textutil"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -29,7 +29,7 @@ func (b BackgroundAudit) String() string {
 	text := fmt.Sprintf("shard %d, auditor on %s: %s, effects %d, keys %d, lanes compared %d", b.Shard, b.Node, when, b.Effects, b.Keys, b.LanesChecked)
 	lines := []string{text}
 	for _, finding := range b.Findings {
-		lines = append(lines, userjson.OneLine(finding))
+		lines = append(lines, textutil.OneLine(finding))
 	}
 	return strings.Join(lines, "\n- ")
 }

@@ -13,9 +13,8 @@ import (
 	"google.golang.org/grpc"
 
 	"writ/actors/client"
-	"writ/base/bearer"
-	"writ/base/dial"
-	"writ/base/plaintext"
+	"writ/base/credential"
+	"writ/base/rpc"
 	"writ/base/socket"
 	"writ/internal/api/auth"
 	nodev1 "writ/proto/writ/node/v1"
@@ -28,7 +27,7 @@ type Config struct {
 	Addresses []string
 	Token     string
 	// Renewals supplies the tokens that replace Token. It may be nil.
-	Renewals *bearer.Source
+	Renewals *credential.Token
 	// Tenant is the tenant for commands and queries. If it is empty, the token's own tenant is used.
 	Tenant string
 	// KeepTenant has calls refused once the token belongs to another tenant than at the first, unless Tenant is set.
@@ -48,15 +47,15 @@ func (c *Config) CheckToken() error {
 	if c.Token == "" || c.Insecure {
 		return nil
 	}
-	return plaintext.CheckToken(c.Addresses, c.TLS, c.GetTLS, "give --ca or --tls, or --insecure (WRIT_INSECURE) if something else protects the connection")
+	return credential.CheckTransport(c.Addresses, c.TLS, c.GetTLS, "give --ca or --tls, or --insecure (WRIT_INSECURE) if something else protects the connection")
 }
 
 // Tokens returns the source of the current token.
-func (c *Config) Tokens() *bearer.Source {
+func (c *Config) Tokens() *credential.Token {
 	if c.Renewals != nil {
 		return c.Renewals
 	}
-	return bearer.Fixed(c.Token)
+	return credential.FixedToken(c.Token)
 }
 
 // Cluster creates clients for one cluster. They connect on first use, and Close closes them all.
@@ -69,7 +68,7 @@ type Cluster struct {
 	// unanswered is called with the number of attempts so far whenever a client from [Cluster.Client] fails
 	// to reach a node, and with whether it is still connecting to that node. It may be nil.
 	unanswered func(attempts int, connecting bool)
-	names      dial.Names
+	names      rpc.NameDialer
 
 	mu      sync.Mutex
 	closers []io.Closer
@@ -136,7 +135,7 @@ func (c *Cluster) Client() (*client.Client, error) {
 		Troubled: func(e *client.Error) {
 			c.notice.retrying(Readable(&client.Error{Message: e.Message}))
 			if e.Reason == "" && c.unanswered != nil {
-				c.unanswered(e.Attempts, strings.HasSuffix(e.Message, dial.StillConnecting))
+				c.unanswered(e.Attempts, strings.HasSuffix(e.Message, rpc.StillConnecting))
 			}
 		},
 	}

@@ -12,13 +12,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"writ/base/bearer"
-	"writ/base/dial"
-	"writ/base/longlock"
-	"writ/base/pause"
+	"writ/base/credential"
+	"writ/base/rpc"
 	"writ/base/socket"
+	"writ/base/syncutil"
 	"writ/internal/api/route"
-	"writ/internal/api/shardwalk"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 )
@@ -46,7 +44,7 @@ type Conn struct {
 	probe   Probe
 	first   int // the endpoint to try first
 
-	mu     longlock.Mutex
+	mu     syncutil.LongMutex
 	node   *nodeConn // nil before the first call
 	closed bool
 }
@@ -94,7 +92,7 @@ func (c *Conn) Invoke(ctx context.Context, method string, req, reply any, opts .
 		if inDoubt {
 			patience, transient = doubtPatience, transient || Unreachable(err)
 		}
-		if !repeatable || !transient || time.Since(began) > patience || !pause.For(ctx, connectBackoff) {
+		if !repeatable || !transient || time.Since(began) > patience || !syncutil.Sleep(ctx, connectBackoff) {
 			return withDoubt(err, inDoubt)
 		}
 	}
@@ -104,7 +102,7 @@ func (c *Conn) Invoke(ctx context.Context, method string, req, reply any, opts .
 func (c *Conn) invokeBriefly(ctx context.Context, attempt func(*nodeConn) error) error {
 	for began := time.Now(); ; c.passOver() {
 		err := c.call(ctx, true, attempt)
-		if !leaderless(err) || time.Since(began) > 2*electionPatience || !pause.For(ctx, 2*connectBackoff) {
+		if !leaderless(err) || time.Since(began) > 2*electionPatience || !syncutil.Sleep(ctx, 2*connectBackoff) {
 			return err
 		}
 	}
@@ -147,7 +145,7 @@ func (c *Conn) passOver() {
 // leaderless reports whether a node has answered that it cannot serve a call just now.
 func leaderless(err error) bool {
 	st := status.Convert(err)
-	return st.Code() == codes.Unavailable && ReasonOf(st) != "" && !shardwalk.Sealed(err)
+	return st.Code() == codes.Unavailable && ReasonOf(st) != "" && !route.IsSealed(err)
 }
 
 // askOthers repeats a call that one node has refused with err, because that node may be cut off from the
@@ -218,7 +216,7 @@ func (c *Conn) call(ctx context.Context, repeatable bool, do func(*nodeConn) err
 			return err
 		}
 		err = do(n)
-		if _, lost := errors.AsType[*dial.Error](err); !lost || !repeatable {
+		if _, lost := errors.AsType[*rpc.DialError](err); !lost || !repeatable {
 			return err
 		}
 	}
@@ -259,7 +257,7 @@ func (c *Conn) Close() error {
 // endpoint is one node to connect to. A single configured address can resolve to several endpoints.
 type endpoint struct {
 	address string
-	dial    dial.Func
+	dial    rpc.DialFunc
 }
 
 // endpoints lists the nodes. A name whose lookup is slow counts as one node for now.
@@ -294,7 +292,7 @@ func (c *Cluster) connect(ctx context.Context, first int, probe Probe) (*nodeCon
 			if isFinal(err) {
 				return nil, err
 			}
-			failure, ok := errors.AsType[*dial.Error](err)
+			failure, ok := errors.AsType[*rpc.DialError](err)
 			hopeless = hopeless && ok && failure.Misconfigured()
 		}
 		if last != nil && ctx.Err() != nil {
@@ -318,7 +316,7 @@ func isFinal(err error) bool { return !Unreachable(err) && status.Code(err) != c
 // race makes one pass over the nodes, and returns the first that passes the probe. It ends early with a final error.
 // Several nodes may be connecting at a time, but only one is probed.
 func (c *Cluster) race(ctx context.Context, all []endpoint, first int, probe Probe) (*nodeConn, []error) {
-	var probing longlock.Mutex
+	var probing syncutil.LongMutex
 	var decided bool
 	var final error
 	ctx, cancel := context.WithCancel(ctx)
@@ -353,7 +351,7 @@ func (c *Cluster) race(ctx context.Context, all []endpoint, first int, probe Pro
 // open connects to one node. If that fails at once, the first call on the connection tells why.
 func (c *Cluster) open(ctx context.Context, at endpoint) (*nodeConn, error) {
 	conn, err := c.dial(at)
-	if err != nil || dial.Await(ctx, conn.ClientConn, socket.ConnectTimeout) || ctx.Err() != nil {
+	if err != nil || rpc.AwaitReady(ctx, conn.ClientConn, socket.ConnectTimeout) || ctx.Err() != nil {
 		return conn, err
 	}
 	_ = conn.Close()
@@ -398,8 +396,8 @@ type nodeConn struct {
 	*grpc.ClientConn
 	cluster *Cluster
 	address string
-	monitor *dial.Monitor
-	tokens  *bearer.Source
+	monitor *rpc.DialMonitor
+	tokens  *credential.Token
 	index   int // the node's position in the cluster's list of endpoints
 }
 
@@ -407,7 +405,7 @@ func (c *Cluster) dial(at endpoint) (*nodeConn, error) {
 	if err := c.CheckToken(); err != nil {
 		return nil, err
 	}
-	monitor := dial.NewMonitor(at.address)
+	monitor := rpc.NewDialMonitor(at.address)
 	conn, err := grpc.NewClient("passthrough:///"+at.address, // the dialer resolves names, at each dial
 		monitor.Dialer(at.dial),
 		monitor.Credentials(c.TLS, c.GetTLS),
@@ -456,7 +454,7 @@ func (n *nodeConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method 
 }
 
 // explain makes the error of a call readable. If the call failed because the connection did, the result wraps
-// the [dial.Error] that gives the cause.
+// the [rpc.DialError] that gives the cause.
 func (n *nodeConn) explain(ctx context.Context, err error) error {
 	if err == nil {
 		return nil

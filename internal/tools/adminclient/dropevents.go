@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -36,7 +36,7 @@ func DropEvents(ctx context.Context, admin nodev1.AdminServiceClient, tenant str
 			if err := hold(ctx, admin, held[kind], false); err != nil {
 				return err
 			}
-			pause.For(ctx, holdDelay)
+			syncutil.Sleep(ctx, holdDelay)
 		}
 		lanes.Go(func() (err error) {
 			before := l.Info.GetLane()
@@ -86,7 +86,7 @@ func dropFirst(ctx context.Context, admin nodev1.AdminServiceClient, l *Lane) er
 		err = cmp.Or(apply(nodev1.ChangeLaneRequest_RESUME), apply(nodev1.ChangeLaneRequest_REPLAY), err)
 	}
 	for wait := time.Millisecond; err == nil && l.Info.GetLane().GetConfirmed() < first && l.Info.GetLane().GetStatus() == recordv1.Lane_ACTIVE; wait *= 2 {
-		pause.For(ctx, wait)
+		syncutil.Sleep(ctx, wait)
 		var res *nodev1.ShowLaneResponse
 		if res, err = showLane(ctx, admin, *l); err == nil {
 			l.Info = res.GetLane()

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/client"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 )
 
 // callError is the error of a call, with a text for the command line.
@@ -78,7 +78,7 @@ func withFlagHints(message string) string {
 // ReasonOf returns the reason that a node has attached to a status, or "" if there is none.
 func ReasonOf(st *status.Status) string {
 	for _, d := range st.Details() {
-		if info, ok := d.(*errdetails.ErrorInfo); ok && info.GetDomain() == grpcerr.Domain {
+		if info, ok := d.(*errdetails.ErrorInfo); ok && info.GetDomain() == rpc.ErrorDomain {
 			return info.GetReason()
 		}
 	}
@@ -89,7 +89,7 @@ func ReasonOf(st *status.Status) string {
 func isNoLane(err error) bool {
 	return slices.ContainsFunc(status.Convert(err).Details(), func(d any) bool {
 		info, _ := d.(*errdetails.ErrorInfo)
-		return info.GetMetadata()[grpcerr.NoLaneDetail] != ""
+		return info.GetMetadata()[rpc.NoLaneDetail] != ""
 	})
 }
 

@@ -12,7 +12,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 )
 
 // TestReadable checks how errors are reworded, using the exact texts that gRPC produces.
@@ -21,7 +21,7 @@ func TestReadable(t *testing.T) {
 	link := func(desc string) error {
 		return status.Error(codes.Unavailable, `connection error: desc = "`+desc+`"`)
 	}
-	noLeader := grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "shard 7 has no leader just now"))
+	noLeader := rpc.ToStatus(entity.Errorf(entity.NotExecuted, "shard 7 has no leader just now"))
 	for name, tt := range map[string]struct {
 		err  error
 		want string

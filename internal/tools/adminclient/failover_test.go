@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/certs"
 )
@@ -91,14 +91,14 @@ func TestStatusPrefersANodeThatKnowsTheCluster(t *testing.T) {
 // ListLanes lists two lanes, except on n1, which is cut off.
 func (d *fakeNode) ListLanes(_ *nodev1.ListLanesRequest, stream grpc.ServerStreamingServer[nodev1.LaneInfo]) error {
 	if d.name == "n1" {
-		return grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "no leader"))
+		return rpc.ToStatus(entity.Errorf(entity.NotExecuted, "no leader"))
 	}
 	return errors.Join(stream.Send(&nodev1.LaneInfo{}), stream.Send(&nodev1.LaneInfo{}))
 }
 
 func (d *fakeNode) ListJobs(context.Context, *nodev1.ListJobsRequest) (*nodev1.ListJobsResponse, error) {
 	if d.name == "n1" {
-		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "no leader"))
+		return nil, rpc.ToStatus(entity.Errorf(entity.NotExecuted, "no leader"))
 	}
 	return &nodev1.ListJobsResponse{}, nil
 }

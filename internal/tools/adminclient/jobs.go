@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/internal/services/jobs"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -117,7 +117,7 @@ func (j Jobs) RemoveTenant(ctx context.Context, req *nodev1.RemoveTenantRequest)
 func (j Jobs) Follow(ctx context.Context, job *nodev1.Job, report func(*nodev1.Job)) (*nodev1.Job, error) {
 	for !jobs.Finished(job) && job.GetState() != nodev1.Job_PAUSED {
 		report(job)
-		if !pause.For(ctx, jobPoll) {
+		if !syncutil.Sleep(ctx, jobPoll) {
 			return job, ctx.Err()
 		}
 		next, err := j.Get(ctx, job.GetSpec().GetTenant(), job.GetSpec().GetName())

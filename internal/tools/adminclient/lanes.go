@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"writ/base/storedtext"
-	"writ/internal/api/shardwalk"
+	"writ/base/record"
+	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
@@ -58,7 +58,7 @@ func (s State) rank() int {
 // StateOf returns the state of a lane. delay is the transient error that holds it up, if any.
 func StateOf(lane *recordv1.Lane, delay string) State {
 	switch {
-	case storedtext.ParkedAsUnknown(lane):
+	case record.ParkedAsUnknown(lane):
 		return Unknown
 	case lane.GetStatus() == recordv1.Lane_PARKED:
 		return Parked
@@ -183,7 +183,7 @@ func EachShard(ctx context.Context, admin nodev1.AdminServiceClient, visit func(
 }
 
 func visitShards(ctx context.Context, shards sharding.Map, visit func(shard uint32) error) error {
-	return shardwalk.Each(ctx, shards, func(shard uint32) error {
+	return route.EachShard(ctx, shards, func(shard uint32) error {
 		if err := visit(shard); err != nil {
 			return fmt.Errorf("shard %d: %w", shard, err)
 		}

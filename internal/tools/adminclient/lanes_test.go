@@ -9,8 +9,8 @@ import (
 
 	"google.golang.org/grpc"
 
-	"writ/base/grpcerr"
 	"writ/base/protoref"
+	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -50,7 +50,7 @@ func (c splitsWhileListing) ListLanes(_ context.Context, req *nodev1.ListLanesRe
 		}
 	}
 	if req.GetShard() < 2 {
-		s.lanes, s.end = s.lanes[:3], grpcerr.ToStatus(shardmap.ErrSealed(req.GetShard()))
+		s.lanes, s.end = s.lanes[:3], rpc.ToStatus(shardmap.ErrSealed(req.GetShard()))
 	}
 	return s, nil
 }

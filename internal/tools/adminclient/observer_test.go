@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -29,7 +29,7 @@ type fakeNode struct {
 }
 
 func (d *fakeNode) Split(context.Context, *nodev1.SplitRequest) (*nodev1.SplitResponse, error) {
-	return &nodev1.SplitResponse{}, grpcerr.ToStatus(d.split())
+	return &nodev1.SplitResponse{}, rpc.ToStatus(d.split())
 }
 
 func (d *fakeNode) Status(ctx context.Context, _ *nodev1.StatusRequest) (*nodev1.StatusResponse, error) {

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"writ/actors/sink"
-	"writ/base/pause"
-	"writ/base/storedtext"
+	"writ/base/record"
+	"writ/base/syncutil"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -38,7 +38,7 @@ func OpenCalls(ctx context.Context, admin nodev1.AdminServiceClient, filter *nod
 		return nil, err
 	}
 	if err := EachLane(ctx, admin, &nodev1.ListLanesRequest{Filter: filter}, func(l Lane) error {
-		if l.Waiting() > 0 && !storedtext.ParkedAsUnknown(l.Info.GetLane()) {
+		if l.Waiting() > 0 && !record.ParkedAsUnknown(l.Info.GetLane()) {
 			calls = append(calls, &OpenCall{Lane: l})
 		}
 		return nil
@@ -110,9 +110,9 @@ func (c *OpenCall) GiveUp(ctx context.Context, admin nodev1.AdminServiceClient, 
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	for pause.For(ctx, 50*time.Millisecond) {
+	for syncutil.Sleep(ctx, 50*time.Millisecond) {
 		shown, _ := showLane(ctx, admin, c.Lane) // the decision is committed in any case
-		if lane := shown.GetLane().GetLane(); storedtext.ParkedAsUnknown(lane) || lane.GetConfirmed() >= c.GetLaneSequence() {
+		if lane := shown.GetLane().GetLane(); record.ParkedAsUnknown(lane) || lane.GetConfirmed() >= c.GetLaneSequence() {
 			break
 		}
 	}

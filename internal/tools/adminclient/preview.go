@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"writ/base/preview"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -34,10 +34,10 @@ func (g previewGuard) NewStream(ctx context.Context, desc *grpc.StreamDesc, meth
 
 // checkPreview refuses a call during a preview, unless it is known to change nothing. The request is nil for a stream.
 func checkPreview(ctx context.Context, method string, req any) error {
-	if !preview.Is(ctx) || onlyReads(method) || isDryRun(req) {
+	if !rpc.IsPreview(ctx) || onlyReads(method) || isDryRun(req) {
 		return nil
 	}
-	return fmt.Errorf("%s: %w", method, preview.ErrChange)
+	return fmt.Errorf("%s: %w", method, rpc.ErrChangeInPreview)
 }
 
 func onlyReads(method string) bool {

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"writ/actors/client"
-	"writ/base/preview"
+	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -21,7 +21,7 @@ func TestNoChangeLeavesAPreview(t *testing.T) {
 	server := grpc.NewServer() // it answers UNIMPLEMENTED to what is sent
 	defer server.Stop()
 	go func() { _ = server.Serve(listener) }()
-	ctx, cluster := preview.Begin(t.Context()), NewCluster(Config{Addresses: []string{listener.Addr().String()}})
+	ctx, cluster := rpc.BeginPreview(t.Context()), NewCluster(Config{Addresses: []string{listener.Addr().String()}})
 	defer cluster.Close()
 	conn, err := cluster.dial(cluster.endpoints(ctx)[0])
 	if err != nil {
@@ -42,7 +42,7 @@ func TestNoChangeLeavesAPreview(t *testing.T) {
 		{nodev1.JobService_StartJob_FullMethodName, &nodev1.StartJobRequest{}, true},
 		{"/writ.node.v1.AdminService/NotYetInvented", &emptypb.Empty{}, true},
 	} {
-		if err := conn.Invoke(ctx, call.method, call.req, &emptypb.Empty{}); errors.Is(err, preview.ErrChange) != call.refused {
+		if err := conn.Invoke(ctx, call.method, call.req, &emptypb.Empty{}); errors.Is(err, rpc.ErrChangeInPreview) != call.refused {
 			t.Errorf("%s %v: %v", call.method, call.req, err)
 		}
 	}
@@ -56,14 +56,14 @@ func TestNoChangeLeavesAPreview(t *testing.T) {
 	}{
 		"any version":            {nil, true},
 		"version 1":              {new(uint64(1)), true},
-		"an unreachable version": {new(preview.UnreachableVersion), false},
+		"an unreachable version": {new(rpc.UnreachableVersion), false},
 	} {
 		_, err := commands.Submit(ctx, "account", "a", "k", &emptypb.Empty{}, client.SubmitOptions{IfVersion: command.version})
-		if errors.Is(err, preview.ErrChange) != command.refused {
+		if errors.Is(err, rpc.ErrChangeInPreview) != command.refused {
 			t.Errorf("a command for %s: %v", name, err)
 		}
 	}
-	if _, err := commands.Cancel(ctx, "account", "a", "k", "google.protobuf.Empty"); !errors.Is(err, preview.ErrChange) {
+	if _, err := commands.Cancel(ctx, "account", "a", "k", "google.protobuf.Empty"); !errors.Is(err, rpc.ErrChangeInPreview) {
 		t.Errorf("a cancellation: %v", err)
 	}
 }

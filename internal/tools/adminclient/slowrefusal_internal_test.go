@@ -10,9 +10,9 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"writ/actors/entity"
-	"writ/base/grpcerr"
-	"writ/base/pause"
+	"writ/base/rpc"
 	"writ/base/socket"
+	"writ/base/syncutil"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/virtual"
 )
@@ -27,9 +27,9 @@ const quickRefusals = 3
 
 func (r *laggingReplica) CompactReplica(ctx context.Context, _ *nodev1.CompactReplicaRequest) (*nodev1.CompactReplicaResponse, error) {
 	if r.calls.Add(1) > quickRefusals {
-		pause.For(ctx, time.Minute)
+		syncutil.Sleep(ctx, time.Minute)
 	}
-	return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "it has not caught up with a leader"))
+	return nil, rpc.ToStatus(entity.Errorf(entity.NotExecuted, "it has not caught up with a leader"))
 }
 
 func TestOnlyQuickRefusalsOfACompactionAreRepeated(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/internal/api/shardwalk"
+	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding/shardmap"
@@ -82,9 +82,9 @@ func Gather[T any](ctx context.Context, cluster *nodev1.StatusResponse, ask func
 	var wg sync.WaitGroup
 	for i, s := range shards {
 		wg.Go(func() {
-			errs[i] = shardwalk.Descend(ctx, shardmap.Tree(cluster.GetMeta()), s.GetShard(), func(shard uint32) error {
+			errs[i] = route.Descend(ctx, shardmap.Tree(cluster.GetMeta()), s.GetShard(), func(shard uint32) error {
 				list, err := ask(ctx, shard)
-				if !shardwalk.Sealed(err) {
+				if !route.IsSealed(err) {
 					lists[i] = append(lists[i], list...)
 				}
 				return err

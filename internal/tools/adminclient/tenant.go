@@ -9,8 +9,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"writ/base/grpcerr"
-	"writ/base/header"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -72,12 +71,12 @@ func (n *nodeConn) authorize(ctx context.Context, token string) (context.Context
 	}
 	tenant, err := n.cluster.expectedTenant(ctx, n.ClientConn)
 	if tenant != "" {
-		ctx = metadata.AppendToOutgoingContext(ctx, header.ExpectedTenant, url.PathEscape(tenant))
+		ctx = metadata.AppendToOutgoingContext(ctx, rpc.ExpectedTenantHeader, url.PathEscape(tenant))
 	}
 	return ctx, err
 }
 
 // TenantChanged reports whether a call was refused because the token has left the tenant of [Config.KeepTenant].
 func TenantChanged(err error) bool {
-	return grpcerr.Info(status.Convert(err).Proto()).GetMetadata()[grpcerr.ExpectedTenantDetail] != ""
+	return rpc.ErrorInfo(status.Convert(err).Proto()).GetMetadata()[rpc.ExpectedTenantDetail] != ""
 }

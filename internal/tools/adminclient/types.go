@@ -25,7 +25,7 @@ import (
 	"writ/actors/apps/schema"
 	"writ/actors/apps/stored"
 	"writ/base/commandjson"
-	"writ/base/header"
+	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -197,7 +197,7 @@ func (m *Types) ask(name protoreflect.FullName) error {
 	}
 	ctx := m.ctx
 	if m.kind != "" {
-		ctx = metadata.AppendToOutgoingContext(ctx, header.Kind, url.PathEscape(m.kind))
+		ctx = metadata.AppendToOutgoingContext(ctx, rpc.KindHeader, url.PathEscape(m.kind))
 	}
 	var files [][]byte
 	err := m.conn.invoke(ctx, true, func(n *nodeConn) (err error) {

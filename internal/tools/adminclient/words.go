@@ -6,13 +6,12 @@ import (
 	"strings"
 	"time"
 
-	"writ/base/plural"
-	"writ/base/shell"
+	"writ/base/textutil"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
 // ShellWord quotes an argument of a command that an operator is told to type.
-func ShellWord(text string) string { return shell.Native().Word(text) }
+func ShellWord(text string) string { return textutil.NativeShell().Word(text) }
 
 // NameOf formats an entity as KIND/ID.
 func NameOf(r *recordv1.Ref) string { return r.GetKind() + "/" + r.GetId() }
@@ -23,7 +22,7 @@ var grpcWrapping = regexp.MustCompile(`(max retries exhausted: failed after \d+ 
 // string, because an error that a node relays from a peer arrives only as text.
 func Plain(text string) string { return grpcWrapping.ReplaceAllString(text, "$2") }
 
-func count[N plural.Integer](n N, noun string) string { return plural.Count(n, noun) }
+func count[N textutil.Integer](n N, noun string) string { return textutil.Count(n, noun) }
 
 // FirstFew joins the first few items of a list with semicolons, and adds "and N more" for the rest.
 func FirstFew(list []string) string {

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/client"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -231,7 +231,7 @@ func (l *load) send(ctx context.Context, cl *client.Client, admin nodev1.AdminSe
 	for range l.config.Clients {
 		wg.Go(func() { l.client(ctx, sendCtx, cl) })
 	}
-	pause.For(sendCtx, l.config.Warmup)
+	syncutil.Sleep(sendCtx, l.config.Warmup)
 	before, known := l.pending(sendCtx, admin)
 	measured, cancel := context.WithTimeout(sendCtx, l.config.Duration)
 	defer cancel()

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 )
 
 // maxPeriod limits the delays that are computed from the rate, so that a tiny rate cannot overflow a
@@ -53,6 +53,6 @@ type schedule struct {
 // next waits until the next command is due, and returns that time.
 func (s *schedule) next(ctx context.Context, rate float64) time.Time {
 	due := s.begin.Add(time.Duration(min(float64(maxPeriod), float64(time.Second)*float64(s.taken.Add(1))/rate)))
-	pause.For(ctx, time.Until(due))
+	syncutil.Sleep(ctx, time.Until(due))
 	return due
 }

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -55,7 +55,7 @@ func (a *arrivals) await(ctx context.Context, from, to [2]string) bool {
 	lane := &nodev1.ShowLaneRequest{Lane: &nodev1.LaneName{Source: ref(from), Destination: ref(to)}, Limit: 1}
 	delays := backoff.ExponentialBackOff{InitialInterval: arrivalsPause, Multiplier: 2, MaxInterval: maxArrivalsPause}
 	for {
-		if !pause.For(ctx, delays.NextBackOff()) {
+		if !syncutil.Sleep(ctx, delays.NextBackOff()) {
 			return false
 		}
 		res, err := a.ask(ctx, lane)
@@ -70,7 +70,7 @@ func (a *arrivals) await(ctx context.Context, from, to [2]string) bool {
 			// The token may not view lanes, or the node does not support that. Wait for a fixed time instead
 			// of checking.
 			a.guessed.Store(true)
-			return pause.For(ctx, arrivalsGrace)
+			return syncutil.Sleep(ctx, arrivalsGrace)
 		}
 	}
 }

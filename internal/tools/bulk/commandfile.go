@@ -9,8 +9,7 @@ import (
 	"io"
 	"os"
 
-	"writ/base/configfile"
-	"writ/base/userjson"
+	"writ/base/textutil"
 )
 
 const (
@@ -133,13 +132,13 @@ func decode(r io.Reader) (*bufio.Reader, error) {
 			return nil, fmt.Errorf("the file looks like gzip, but cannot be decompressed: %w", err)
 		}
 	}
-	text := bufio.NewReaderSize(configfile.Decode(r), 64<<10)
+	text := bufio.NewReaderSize(textutil.Decode(r), 64<<10)
 	if _, err := text.Peek(1); err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
 	// A pipe may stay open, so look only at what has arrived. Each line is checked for UTF-8 later.
 	if start, _ := text.Peek(text.Buffered()); bytes.IndexByte(start, 0) >= 0 {
-		return nil, configfile.ErrNotText
+		return nil, textutil.ErrNotText
 	}
 	return text, nil
 }
@@ -270,7 +269,7 @@ func (r *objectReader) other(first byte) (fileObject, error) {
 			o.text = append(o.text, b)
 		}
 	}
-	shown := userjson.OneLine(string(bytes.ToValidUTF8(o.text, []byte("?"))))
+	shown := textutil.OneLine(string(bytes.ToValidUTF8(o.text, []byte("?"))))
 	switch {
 	case afterObject:
 		o.err = fmt.Errorf("unexpected %s after the object: write one object per line", shown)

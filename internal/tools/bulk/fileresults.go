@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"writ/actors/client"
-	"writ/base/userjson"
+	"writ/base/textutil"
 	"writ/internal/tools/exitcode"
 )
 
@@ -38,7 +38,7 @@ func needsNewKey(v exitcode.Result) bool {
 func (w *sending) String() string {
 	text := fmt.Sprintf("%v, ", w.position)
 	if w.id != "" {
-		text += fmt.Sprintf("%s/%s, key %q: ", userjson.OneLine(w.kind), userjson.OneLine(w.id), w.key)
+		text += fmt.Sprintf("%s/%s, key %q: ", textutil.OneLine(w.kind), textutil.OneLine(w.id), w.key)
 	}
 	if w.result.Status == exitcode.Rejected && w.result.Reason != reasonHeld {
 		text += "rejected: "

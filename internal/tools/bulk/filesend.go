@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/client"
-	"writ/base/grpcerr"
+	"writ/base/rpc"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/exitcode"
 )
@@ -325,8 +325,8 @@ func (s *sender) send(ctx, calls context.Context, w *sending) {
 	} else if err == nil {
 		w.result.Replayed, w.result.NotCompared = out.Replayed, out.NotCompared
 		w.accepted, w.version, w.attempts = out.AcceptedAt, out.Version, out.Attempts
-	} else if details := w.result.Details; details[grpcerr.ExpectedTenantDetail] != "" {
-		s.stop(errTenantChanged(details[grpcerr.ExpectedTenantDetail], details[grpcerr.TenantDetail]))
+	} else if details := w.result.Details; details[rpc.ExpectedTenantDetail] != "" {
+		s.stop(errTenantChanged(details[rpc.ExpectedTenantDetail], details[rpc.TenantDetail]))
 	}
 	if w.result.Unfinished || w.result.Status != exitcode.NotExecuted && w.result.Status != exitcode.Unknown {
 		s.answered()

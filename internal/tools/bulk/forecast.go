@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/client"
-	"writ/base/preview"
+	"writ/base/rpc"
 )
 
 // Forecast counts what the valid lines of a file would do if they were sent now.
@@ -179,7 +179,7 @@ func (f *forecaster) counterFor(ctx context.Context, l lookup) *int64 {
 // differs reports whether a line's key was used for another payload. Only the entity can tell, so the line is
 // submitted for a version that no entity reaches. It cannot be executed, even if its key has just expired.
 func (f *forecaster) differs(ctx context.Context, l lookup) bool {
-	never := client.SubmitOptions{IssuedAt: l.issuedAt, IfVersion: new(preview.UnreachableVersion), NoWait: true}
+	never := client.SubmitOptions{IssuedAt: l.issuedAt, IfVersion: new(rpc.UnreachableVersion), NoWait: true}
 	_, err := f.client.Submit(ctx, l.kind, l.id, l.key, l.payload, never)
 	e, failed := errors.AsType[*client.Error](err)
 	if !failed || e.Reason == client.ReasonKeyReused {

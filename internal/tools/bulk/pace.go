@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 )
 
 // pacer limits the rate of commands by spacing them evenly. Idle time earns no credit, so no burst follows a
@@ -33,5 +33,5 @@ func (p *pacer) wait(ctx context.Context) {
 	delay := max(0, time.Until(p.next))
 	p.next = time.Now().Add(delay + p.interval)
 	p.mu.Unlock()
-	pause.For(ctx, delay)
+	syncutil.Sleep(ctx, delay)
 }

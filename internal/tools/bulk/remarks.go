@@ -5,7 +5,7 @@ import (
 	"io"
 	"strings"
 
-	"writ/base/userjson"
+	"writ/base/textutil"
 )
 
 // remarks collects messages, such as warnings, about the lines of an input file. A message that applies to
@@ -82,7 +82,7 @@ func (r *remarks) print(out io.Writer, kind string) {
 	shown := 0
 	for _, text := range r.texts {
 		shown += r.lines[text].all
-		fmt.Fprintf(out, "%s%s: %s\n", kind, r.lines[text], userjson.OneLine(text))
+		fmt.Fprintf(out, "%s%s: %s\n", kind, r.lines[text], textutil.OneLine(text))
 	}
 	if more := r.all - shown; more > 0 {
 		fmt.Fprintf(out, "%sand %d more\n", kind, more)
@@ -93,7 +93,7 @@ func (r *remarks) print(out io.Writer, kind string) {
 // lines are checked and submitted as they arrive.
 func (r *remarks) printNew(out io.Writer, kind string) {
 	for _, text := range r.texts[r.printed:] {
-		fmt.Fprintf(out, "%s%s: %s\n", kind, r.lines[text], userjson.OneLine(text))
+		fmt.Fprintf(out, "%s%s: %s\n", kind, r.lines[text], textutil.OneLine(text))
 	}
 	r.printed = len(r.texts)
 }

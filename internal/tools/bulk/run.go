@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"writ/actors/client"
-	"writ/base/plural"
+	"writ/base/textutil"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/exitcode"
 )
@@ -151,7 +151,7 @@ func (r *fileRun) checkFile(ctx context.Context) error {
 	}
 	r.sum.Refused, r.sum.Failed, r.sum.status = int64(c.faults.all), int64(c.lines), exitcode.Refused
 	r.sum.Held = r.sum.Failed - r.sum.Refused
-	fault := fmt.Errorf("%s of %d invalid, so nothing was sent: fix the file and send it again", plural.Count(c.faults.all, "command"), c.lines)
+	fault := fmt.Errorf("%s of %d invalid, so nothing was sent: fix the file and send it again", textutil.Count(c.faults.all, "command"), c.lines)
 	return errors.Join(fault, r.refuseAll(ctx))
 }
 

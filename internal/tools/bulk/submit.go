@@ -11,7 +11,7 @@ import (
 	"writ/actors/apps/stored"
 	"writ/actors/client"
 	"writ/base/commandjson"
-	"writ/base/preview"
+	"writ/base/rpc"
 )
 
 // Submit sends one command. The outcome's Replayed field is set only if the command had been executed before
@@ -54,7 +54,7 @@ func KeyUsed(ctx context.Context, cl *client.Client, kind, id, key string, comma
 		return false, err
 	}
 	// Only the entity knows whether the schema has changed since. An unreadable payload asks that, and cannot be executed.
-	never := client.SubmitOptions{IssuedAt: issued, IfVersion: new(preview.UnreachableVersion), NoWait: true}
+	never := client.SubmitOptions{IssuedAt: issued, IfVersion: new(rpc.UnreachableVersion), NoWait: true}
 	_, err := cl.Submit(ctx, kind, id, key, stored.Unreadable(name), never)
 	e, failed := errors.AsType[*client.Error](err)
 	return !failed || e.Reason != client.ReasonInvalid, nil

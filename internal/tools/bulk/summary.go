@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"writ/actors/client"
-	"writ/base/plural"
+	"writ/base/textutil"
 	"writ/internal/tools/exitcode"
 )
 
@@ -113,14 +113,14 @@ func (s *Summary) err() error {
 	}
 	var errs []error
 	if s.Rejected > 0 {
-		errs = append(errs, fmt.Errorf("%s rejected, and not executed: the rejection is stored under its key, so a fixed line needs a new key", plural.Count(s.Rejected, "command")))
+		errs = append(errs, fmt.Errorf("%s rejected, and not executed: the rejection is stored under its key, so a fixed line needs a new key", textutil.Count(s.Rejected, "command")))
 	}
 	if len(texts) > 0 {
 		have := "have"
 		if s.Failed == 1 {
 			have = "has"
 		}
-		errs = append(errs, fmt.Errorf("%s %s no outcome: %s", plural.Count(s.Failed, "command"), have, strings.Join(texts, "; ")))
+		errs = append(errs, fmt.Errorf("%s %s no outcome: %s", textutil.Count(s.Failed, "command"), have, strings.Join(texts, "; ")))
 	}
 	return errors.Join(errs...)
 }

@@ -9,7 +9,7 @@ import (
 	"os"
 	"regexp"
 
-	"writ/base/configfile"
+	"writ/base/textutil"
 )
 
 // This file reads other files than those of commands, in the same encodings and layouts.
@@ -73,5 +73,5 @@ func readText(path string, limit int64, read func(io.Reader) error) error {
 	if err != nil {
 		return err
 	}
-	return read(configfile.Limit(text, limit))
+	return read(textutil.LimitReader(text, limit))
 }

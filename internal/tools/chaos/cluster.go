@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/process"
 	nodev1 "writ/proto/writ/node/v1"
@@ -195,7 +195,7 @@ func await(ctx context.Context, conditions ...func(context.Context) error) error
 	deadline := time.Now().Add(readyWithin)
 	for _, condition := range conditions {
 		for err := condition(ctx); err != nil; err = condition(ctx) {
-			if time.Now().After(deadline) || !pause.For(ctx, pollEvery) {
+			if time.Now().After(deadline) || !syncutil.Sleep(ctx, pollEvery) {
 				return fmt.Errorf("after %v, %w", readyWithin, err)
 			}
 		}

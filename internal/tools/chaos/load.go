@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"writ/base/pause"
-	"writ/base/plural"
+	"writ/base/syncutil"
+	"writ/base/textutil"
 	"writ/internal/tools/bulk"
 	"writ/internal/tools/process"
 )
@@ -78,7 +78,7 @@ func (r *run) sendFile(ctx context.Context, path string) error {
 	case decided == sum.Rejected:
 		return errors.New("the handlers rejected every command of the file, so nothing was tested: results.jsonl has the reasons")
 	default:
-		r.say("sent %s, of which the handlers rejected %d", plural.Count(decided, "command"), sum.Rejected)
+		r.say("sent %s, of which the handlers rejected %d", textutil.Count(decided, "command"), sum.Rejected)
 		return nil
 	}
 }
@@ -112,12 +112,12 @@ func (p *pacer) wait(ctx context.Context, commands int) {
 	}
 	p.owed += min(fileTime/time.Duration(commands), maxLineTime)
 	if p.owed >= burstTime {
-		pause.For(ctx, p.owed)
+		syncutil.Sleep(ctx, p.owed)
 		p.owed = 0
 	}
 	for { // each recovery gets an equal share of the commands
 		kills, recovering := p.schedule.progress()
-		if !recovering || p.sent <= commands*kills/(planned+1) || !pause.For(ctx, pollEvery) {
+		if !recovering || p.sent <= commands*kills/(planned+1) || !syncutil.Sleep(ctx, pollEvery) {
 			return
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"text/tabwriter"
 
 	"writ/base/fault/boundary"
-	"writ/base/plural"
+	"writ/base/textutil"
 	"writ/internal/tools/adminclient"
 )
 
@@ -166,7 +166,7 @@ func (r *Report) Print(out io.Writer) error {
 	if r.OK {
 		verdict = "PASSED"
 	}
-	fmt.Fprintf(&text, "%s after %s in %.0f s\n", verdict, plural.Count(r.kills(), "kill"), r.Seconds)
+	fmt.Fprintf(&text, "%s after %s in %.0f s\n", verdict, textutil.Count(r.kills(), "kill"), r.Seconds)
 	for line := range strings.Lines(text.String()) {
 		if _, err := fmt.Fprintln(out, strings.TrimRight(line, " \n")); err != nil {
 			return err
@@ -195,7 +195,7 @@ func (r *Report) rows() string {
 		fmt.Fprintf(&text, "sink calls repeated\t%d\n", r.CallsRepeated)
 	}
 	if a := r.Audit; a != nil && a.OK {
-		audit = fmt.Sprintf("%s: %s, %s", Passed, plural.Count(a.Keys, "command"), plural.Count(a.Applied, "event"))
+		audit = fmt.Sprintf("%s: %s, %s", Passed, textutil.Count(a.Keys, "command"), textutil.Count(a.Applied, "event"))
 	} else if a != nil {
 		audit = string(Failed)
 	}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"writ/actors/apps/manifest"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/process"
 )
@@ -184,7 +184,7 @@ func (r *run) restartVictims(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case v := <-r.killed:
-			if !pause.For(ctx, downtime) {
+			if !syncutil.Sleep(ctx, downtime) {
 				return nil
 			}
 			if err := r.cluster.start(v.member); err != nil {

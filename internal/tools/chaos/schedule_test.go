@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"writ/base/fault/boundary"
-	"writ/base/pause"
+	"writ/base/syncutil"
 )
 
 // Even a short file lasts for all kills, with slow recoveries and with boundaries that it never reaches.
@@ -32,7 +32,7 @@ func TestKillsAreSpreadOverAFile(t *testing.T) {
 					time.AfterFunc(time.Minute, s.recovered)
 				}
 			}
-			pause.For(t.Context(), time.Minute)
+			syncutil.Sleep(t.Context(), time.Minute)
 			r := Report{Boundaries: s.tallies()}
 			r.judgeCoverage()
 			if r.kills() != rounds*reachable || len(r.Warnings) != 4-reachable || strings.Count(r.rows(), "never reached") != 4-reachable {
@@ -50,9 +50,9 @@ func TestRetriesGetARest(t *testing.T) {
 			if !slices.ContainsFunc(s.tallies(), func(t Tally) bool { return s.reach(t.Target) }) {
 				return
 			}
-			pause.For(t.Context(), downtime)
+			syncutil.Sleep(t.Context(), downtime)
 			s.recovered()
-			pause.For(t.Context(), 2*maxCalm)
+			syncutil.Sleep(t.Context(), 2*maxCalm)
 		}
 		t.Error("one kill followed another without a rest")
 	})

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"writ/actors/apps/saga"
-	"writ/base/pause"
-	"writ/base/plural"
 	"writ/base/problem"
-	"writ/base/timerrole"
+	"writ/base/record"
+	"writ/base/syncutil"
+	"writ/base/textutil"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -35,7 +35,7 @@ func (r *run) settle(ctx context.Context) error {
 			break
 		}
 		if recovering {
-			pause.For(ctx, pollEvery)
+			syncutil.Sleep(ctx, pollEvery)
 			continue
 		}
 		before = kills
@@ -102,7 +102,7 @@ func (r *run) listTimers(ctx context.Context) (all []*nodev1.TimerInfo, _ error)
 		}
 		return nil
 	})
-	return slices.DeleteFunc(all, func(t *nodev1.TimerInfo) bool { return !timerrole.Of(t.GetName(), t.GetTimer()).Rules().Listed }), err
+	return slices.DeleteFunc(all, func(t *nodev1.TimerInfo) bool { return !record.RoleOf(t.GetName(), t.GetTimer()).Rules().Listed }), err
 }
 
 // judgeTimers reports the timers that are parked or keep failing. A kill can fail an attempt, and a change of leader
@@ -116,13 +116,13 @@ func (r *Report) judgeTimers(ctx context.Context, list func(context.Context) ([]
 		timers, err := list(ctx)
 		stuck := slices.DeleteFunc(timers, healthy)
 		mayRecover := err != nil || (len(stuck) > 0 && !slices.ContainsFunc(stuck, parked))
-		if mayRecover && time.Now().Before(deadline) && pause.For(ctx, time.Second) {
+		if mayRecover && time.Now().Before(deadline) && syncutil.Sleep(ctx, time.Second) {
 			continue
 		}
 		if len(stuck) > 0 {
 			t := stuck[0]
 			r.record(fmt.Errorf("%s stuck, such as %q of %s: %s",
-				plural.Of(len(stuck), "timer is", "timers are"), t.GetName(), adminclient.NameOf(t.GetEntity()), adminclient.TimerReason(t)))
+				textutil.Plural(len(stuck), "timer is", "timers are"), t.GetName(), adminclient.NameOf(t.GetEntity()), adminclient.TimerReason(t)))
 		}
 		return err
 	}
@@ -150,7 +150,7 @@ func (g laneGroup) describe(state string) []string {
 	if g.count == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("%s %s, such as %s", plural.Of(g.count, "lane is", "lanes are"), state, g.example)}
+	return []string{fmt.Sprintf("%s %s, such as %s", textutil.Plural(g.count, "lane is", "lanes are"), state, g.example)}
 }
 
 // judgeLanes reports the events that have not arrived. A sink that must not repeat a call is meant to park it
@@ -192,7 +192,7 @@ func (r *run) judgeSagas(ctx context.Context) error {
 		if g.State == saga.Stuck && g.Problem != saga.UnknownOutcome && g.Problem != saga.LaneParked {
 			list = &r.report.Failures
 		}
-		text := fmt.Sprintf("%s %s at step %s of kind %s: %s", plural.Of(g.Count, "saga is", "sagas are"), g.State, g.Step, g.Kind, saga.ProblemText(g.Problem))
+		text := fmt.Sprintf("%s %s at step %s of kind %s: %s", textutil.Plural(g.Count, "saga is", "sagas are"), g.State, g.Step, g.Kind, saga.ProblemText(g.Problem))
 		*list = append(*list, strings.TrimSuffix(text, ": "))
 	}
 	return nil

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
-	"writ/base/header"
+	"writ/base/rpc"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -104,7 +104,7 @@ func (c call) run(r *http.Request) (any, error) {
 	if r.Header.Get(ownHeader) == "" {
 		return nil, status.Error(codes.PermissionDenied, "only the console's own page may call this endpoint: programs should use gRPC or /v1/")
 	}
-	return c(metadata.NewOutgoingContext(r.Context(), metadata.MD{"authorization": r.Header.Values("Authorization"), header.From: {r.RemoteAddr}}), r)
+	return c(metadata.NewOutgoingContext(r.Context(), metadata.MD{"authorization": r.Header.Values("Authorization"), rpc.FromHeader: {r.RemoteAddr}}), r)
 }
 
 func statusOf(err error) int {

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"writ/base/catalogjson"
-	"writ/base/header"
+	"writ/actors/apps/stored"
+	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/tools/explain"
 	nodev1 "writ/proto/writ/node/v1"
@@ -35,7 +35,7 @@ func refOf(q url.Values, name string) (*recordv1.Ref, error) {
 }
 
 func ofTenant(ctx context.Context, q url.Values) context.Context {
-	return metadata.AppendToOutgoingContext(ctx, header.Tenant, url.PathEscape(cmp.Or(q.Get("tenant"), auth.DefaultTenant)))
+	return metadata.AppendToOutgoingContext(ctx, rpc.TenantHeader, url.PathEscape(cmp.Or(q.Get("tenant"), auth.DefaultTenant)))
 }
 
 func (c *console) entityJSON(kind string, e *writv1.Entity, limit int) object {
@@ -76,17 +76,17 @@ func (c *console) entity(ctx context.Context, q url.Values) (any, error) {
 		return nil, err
 	}
 	res, err := c.catalog.Show(ofTenant(ctx, q), &writv1.ShowRequest{
-		Entity: &writv1.EntityRef{Kind: ref.GetKind(), Id: ref.GetId()}, Limit: historyShown, Table: q.Get("table"), TableFrom: catalogjson.ParseKey(q.Get("from")),
+		Entity: &writv1.EntityRef{Kind: ref.GetKind(), Id: ref.GetId()}, Limit: historyShown, Table: q.Get("table"), TableFrom: stored.ParseKey(q.Get("from")),
 	})
 	if err != nil {
 		return nil, err
 	}
 	answer := c.entityJSON(ref.GetKind(), res.GetEntity(), wholeBytes)
-	answer["entries"] = catalogjson.EntriesOf(res, func(value *anypb.Any) any {
+	answer["entries"] = stored.EntriesOf(res, func(value *anypb.Any) any {
 		return c.payload(ref.GetKind(), value.GetTypeUrl(), value.GetValue(), shortBytes)
 	})
 	if key := res.GetNextKey(); len(key) > 0 {
-		answer["next"] = catalogjson.KeyText(key)
+		answer["next"] = stored.KeyText(key)
 	}
 	res.Entity, res.Entries, answer["history"] = nil, nil, message{res}
 	return answer, nil

@@ -5,7 +5,7 @@ import (
 	"net/url"
 	"time"
 
-	"writ/base/catalogjson"
+	"writ/actors/apps/stored"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -14,13 +14,13 @@ func (c *console) projections(ctx context.Context, q url.Values) (any, error) {
 	ctx, cancel := context.WithTimeout(ofTenant(ctx, q), 3*time.Second)
 	defer cancel()
 	list, err := c.catalog.ListProjections(ctx, &writv1.ListProjectionsRequest{})
-	all := []catalogjson.Projection{}
+	all := []stored.Projection{}
 	for _, kind := range list.GetKinds() {
 		p, err := c.catalog.GetProjection(ctx, &writv1.GetProjectionRequest{Kind: kind})
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, catalogjson.ProjectionOf(p))
+		all = append(all, stored.ProjectionOf(p))
 	}
 	return all, err
 }

@@ -6,7 +6,7 @@ import (
 	"net/url"
 	"slices"
 
-	previews "writ/base/preview"
+	"writ/base/rpc"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -42,7 +42,7 @@ func (p *preview) note(format string, args ...any) {
 }
 
 func (c *console) preview(ctx context.Context, q url.Values) (any, error) {
-	ctx = previews.Begin(ctx)
+	ctx = rpc.BeginPreview(ctx)
 	switch action := q.Get("action"); {
 	case q.Has("saga"):
 		return c.previewSaga(ctx, q, action)

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/base/timerrole"
+	"writ/base/record"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -34,7 +34,7 @@ func (c *console) timers(ctx context.Context, q url.Values) (any, error) {
 		timer := t.GetTimer()
 		list = append(list, object{
 			"tenant": t.GetEntity().GetTenant(), "entity": adminclient.NameOf(t.GetEntity()), "name": t.GetName(), "type": timer.GetMessage().GetType(),
-			"due": time.Unix(0, timer.GetDue()), "repeats": adminclient.TimerRepeats(timer), "reply": timerrole.Of(t.GetName(), timer) == timerrole.PendingReply,
+			"due": time.Unix(0, timer.GetDue()), "repeats": adminclient.TimerRepeats(timer), "reply": record.RoleOf(t.GetName(), timer) == record.PendingReply,
 			"problem": t.GetProblem(), "reason": adminclient.TimerReason(t),
 		})
 	}

@@ -12,7 +12,7 @@ import (
 	"writ/actors/apps/saga"
 	"writ/actors/apps/schema"
 	"writ/actors/entity"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/internal/services/jobs"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -36,7 +36,7 @@ func Retry[T any](ctx context.Context, read func() (T, error)) (T, error) {
 		if failingSince.IsZero() {
 			failingSince = time.Now()
 		}
-		if time.Since(failingSince) >= patience || !pause.For(ctx, retryPause) {
+		if time.Since(failingSince) >= patience || !syncutil.Sleep(ctx, retryPause) {
 			return res, err
 		}
 	}

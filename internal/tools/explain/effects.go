@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"writ/base/plural"
+	"writ/base/textutil"
 	"writ/internal/tools/adminclient"
 
-	"writ/base/timerrole"
+	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -31,10 +31,10 @@ func (x *explainer) consequences(ctx context.Context, ref *recordv1.Ref, k *reco
 	x.effects(ctx, w, isSaga)
 	timers := 0
 	for _, t := range w.timers {
-		switch timerrole.Of(t.GetName(), t.GetTimer()) {
-		case timerrole.PendingReply, timerrole.OpenSaga, timerrole.EndedSaga: // they are told above
-		case timerrole.KeyClaim:
-		case timerrole.Ordinary, timerrole.Schedule, timerrole.PostponedRequest:
+		switch record.RoleOf(t.GetName(), t.GetTimer()) {
+		case record.PendingReply, record.OpenSaga, record.EndedSaga: // they are told above
+		case record.KeyClaim:
+		case record.OrdinaryTimer, record.Schedule, record.PostponedRequest:
 			timers++
 			timer := x.found.add("It has led to timer %q of %s, which sends %s at %s.", t.GetName(), adminclient.NameOf(t.GetEntity()), t.GetTimer().GetMessage().GetType(), stamp(time.Unix(0, t.GetTimer().GetDue())))
 			addTimerProblem(timer, t)
@@ -160,7 +160,7 @@ func (x *explainer) conclude(ctx context.Context, w *walk, timers int) {
 	moved := waiting == 0 && len(w.missed) == 0 && len(w.waitingRows(ctx)) > 0
 	switch {
 	case waiting > 0:
-		x.found.add("%s downstream.", plural.Of(waiting, "event waits", "events wait"))
+		x.found.add("%s downstream.", textutil.Plural(waiting, "event waits", "events wait"))
 		if len(w.missed) > 0 {
 			x.found.add("There may be more, because not everything could be checked: %s.", adminclient.FirstFew(w.missed))
 		}
@@ -170,7 +170,7 @@ func (x *explainer) conclude(ctx context.Context, w *walk, timers int) {
 		x.found.add("Its events moved during the check: run it again.")
 	case slices.ContainsFunc(x.sagas, func(s *Saga) bool { return s.Open }):
 	case timers > 0:
-		x.found.add("None of its events waits, but %s still set.", plural.Of(uint64(timers), "timer is", "timers are"))
+		x.found.add("None of its events waits, but %s still set.", textutil.Plural(uint64(timers), "timer is", "timers are"))
 	case len(w.effects) == 0 && w.outcome.GetRows() == 0:
 		x.found.add("None of its events is waiting: it emitted none, or their destinations have acknowledged them all.")
 	case x.noneSkipped(ctx):

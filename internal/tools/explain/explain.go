@@ -10,12 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"writ/base/plural"
+	"writ/base/textutil"
 	"writ/internal/tools/adminclient"
 
 	"writ/actors/apps/saga"
 	"writ/actors/entity"
-	"writ/base/storedtext"
+	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -335,7 +335,7 @@ func (x *explainer) entity(ctx context.Context, ref *recordv1.Ref, seen *nodev1.
 		x.found.add("If it is a sink, it may have been called all the same. %s", directCallsNote)
 		return
 	}
-	x.found.add("Version %d; %s executed or rejected with an idempotency key; %s emitted.", e.GetVersion(), plural.Count(e.GetDecided(), "command"), events(e.GetSourceSequence()))
+	x.found.add("Version %d; %s executed or rejected with an idempotency key; %s emitted.", e.GetVersion(), textutil.Count(e.GetDecided(), "command"), events(e.GetSourceSequence()))
 	if e.GetDeleted() {
 		x.found.add("It is deleted; its version and counters are kept.")
 	}
@@ -431,11 +431,11 @@ func (x *explainer) why(l *nodev1.InspectedLane, event *recordv1.Row, there *des
 		return "The lane continues without it; the acknowledgement is in transit."
 	case there.err == nil && event.GetLaneSequence() <= there.seen.GetApplied():
 		return fmt.Sprintf("%s has applied it; the acknowledgement is in transit.", to)
-	case storedtext.ParkedAsUnknown(lane):
+	case record.ParkedAsUnknown(lane):
 		return fmt.Sprintf("The lane is parked at position %d: %s.", lane.GetConfirmed()+1, lane.GetReason())
 	case lane.GetStatus() == recordv1.Lane_PARKED:
 		return fmt.Sprintf("The lane is parked at position %d after %s: %s. It is stopped until you run \"writ lanes replay %[4]s\" or \"writ lanes skip %[4]s\".",
-			lane.GetConfirmed()+1, plural.Of(uint64(lane.GetAttempts()), "refused delivery", "refused deliveries"), reason, laneFlags(l))
+			lane.GetConfirmed()+1, textutil.Plural(uint64(lane.GetAttempts()), "refused delivery", "refused deliveries"), reason, laneFlags(l))
 	case lane.GetStatus() == recordv1.Lane_PAUSED:
 		return fmt.Sprintf("An operator has paused the lane: %s.", lane.GetReason())
 	case there.err != nil:
@@ -447,7 +447,7 @@ func (x *explainer) why(l *nodev1.InspectedLane, event *recordv1.Row, there *des
 	case there.delay != "":
 		return fmt.Sprintf("The lane waits: %s.", strings.TrimRight(there.delay, ": "))
 	case lane.GetAttempts() > 0:
-		return fmt.Sprintf("The event at position %d was refused (%s): %s. It will be retried; later events wait for it.", lane.GetConfirmed()+1, plural.Count(lane.GetAttempts(), "attempt"), reason)
+		return fmt.Sprintf("The event at position %d was refused (%s): %s. It will be retried; later events wait for it.", lane.GetConfirmed()+1, textutil.Count(lane.GetAttempts(), "attempt"), reason)
 	case event.GetLaneSequence() > there.seen.GetApplied()+1:
 		return fmt.Sprintf("%s has applied the lane up to position %d; the earlier events must be applied first.", to, there.seen.GetApplied())
 	}

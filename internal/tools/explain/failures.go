@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/base/plural"
+	"writ/base/textutil"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -92,7 +92,7 @@ func (p printer) failure(f *nodev1.CodeFailure) {
 		where += " in worker " + f.GetWorker()
 	}
 	p.line(0, "%s has failed %s for %s, last %s at %s:",
-		code, plural.Count(f.GetCount(), "time"), adminclient.NameOf(f.GetEntity()), where, ago(f.GetLastAt()))
+		code, textutil.Count(f.GetCount(), "time"), adminclient.NameOf(f.GetEntity()), where, ago(f.GetLastAt()))
 	for depth, text := range []string{f.GetMessage(), f.GetStack()} {
 		for line := range strings.Lines(text) {
 			p.line(1+depth, "%s", strings.ReplaceAll(strings.TrimRight(line, "\r\n"), "\t", "  "))

@@ -6,8 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/base/plural"
-	"writ/base/userjson"
+	"writ/base/textutil"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -65,7 +64,7 @@ type printer struct {
 }
 
 func (p printer) line(depth int, format string, args ...any) {
-	_, _ = fmt.Fprintln(p.out, strings.Repeat("  ", depth)+userjson.OneLine(fmt.Sprintf(format, args...)))
+	_, _ = fmt.Fprintln(p.out, strings.Repeat("  ", depth)+textutil.OneLine(fmt.Sprintf(format, args...)))
 }
 
 func (p printer) findings(depth int, list []*finding) {
@@ -88,4 +87,4 @@ func ago(unixNano int64) string {
 
 func stamp(at time.Time) string { return at.UTC().Format("2006-01-02T15:04:05.000Z") }
 
-func events(n uint64) string { return plural.Count(n, "event") }
+func events(n uint64) string { return textutil.Count(n, "event") }

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"writ/actors/apps/saga"
-	"writ/base/truncate"
+	"writ/base/textutil"
 )
 
 const (
@@ -98,7 +98,7 @@ func (s *SagaSignal) text() string {
 
 func brief(json []byte) string {
 	if len(json) > messageBytes {
-		return truncate.UTF8(string(json), messageBytes) + "…"
+		return textutil.Truncate(string(json), messageBytes) + "…"
 	}
 	return string(json)
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/base/plural"
+	"writ/base/textutil"
 	"writ/internal/tools/adminclient"
 
 	nodev1 "writ/proto/writ/node/v1"
@@ -51,7 +51,7 @@ func (x *explainer) calls(under *finding, hop *Hop, l *sinkv1.Ledger, source *re
 func callText(c *sinkv1.Call) string {
 	text := fmt.Sprintf("The event at position %d from %s has the external id %s: %s", c.GetLaneSequence(), adminclient.EmitterOf(c), c.GetEventId(), c.GetState())
 	if c.GetLastAt() != 0 {
-		text += fmt.Sprintf(" after %s, the latest at %s", plural.Count(c.GetAttempts(), "attempt"), ago(c.GetLastAt()))
+		text += fmt.Sprintf(" after %s, the latest at %s", textutil.Count(c.GetAttempts(), "attempt"), ago(c.GetLastAt()))
 	}
 	return strings.Join(append([]string{text}, callDetails(c)...), "; ") + "."
 }

@@ -6,7 +6,7 @@ import (
 
 	"writ/internal/tools/adminclient"
 
-	"writ/base/timerrole"
+	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -22,7 +22,7 @@ func (x *explainer) timers(ctx context.Context, ref *recordv1.Ref, shard uint32)
 	}
 	for _, t := range list {
 		timer := t.GetTimer()
-		if timerrole.Of(t.GetName(), timer) == timerrole.OpenSaga && t.GetProblem() == "parked" { // its timeline says so
+		if record.RoleOf(t.GetName(), timer) == record.OpenSaga && t.GetProblem() == "parked" { // its timeline says so
 			continue
 		}
 		due := time.Unix(0, timer.GetDue()).UTC().Format(time.RFC3339)

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"writ/base/plural"
+	"writ/base/textutil"
 	"writ/internal/tools/adminclient"
 
 	"writ/actors/entity"
@@ -135,6 +135,6 @@ func (s *Hop) call(c *sinkv1.Call) {
 	s.Role = "sink"
 	s.next(&Hop{
 		Role: "receiver", Name: c.GetEventId(), State: adminclient.State(strings.ToLower(c.GetState().String())),
-		Via: fmt.Sprintf("Position %d, %s", c.GetLaneSequence(), plural.Count(c.GetAttempts(), "attempt")), Text: strings.Join(callDetails(c), "; "),
+		Via: fmt.Sprintf("Position %d, %s", c.GetLaneSequence(), textutil.Count(c.GetAttempts(), "attempt")), Text: strings.Join(callDetails(c), "; "),
 	})
 }

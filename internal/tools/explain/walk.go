@@ -9,7 +9,7 @@ import (
 
 	"writ/internal/tools/adminclient"
 
-	"writ/base/chain"
+	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -57,7 +57,7 @@ type walk struct {
 func walkFrom(ctx context.Context, admin nodev1.AdminServiceClient, root *recordv1.Ref, key *recordv1.Key, outcome *recordv1.Outcome) *walk {
 	w := &walk{
 		admin: admin, root: root, key: key, outcome: outcome, entities: map[string]*nodev1.InspectResponse{},
-		mark: chain.Of(root.GetKind(), root.GetId(), string(key.GetKey()), key.GetAcceptedAt()),
+		mark: record.ChainMark(root.GetKind(), root.GetId(), string(key.GetKey()), key.GetAcceptedAt()),
 	}
 	for _, row := range w.waitingRows(ctx) {
 		w.addRow(row)
@@ -88,7 +88,7 @@ func walkFrom(ctx context.Context, admin nodev1.AdminServiceClient, root *record
 func (w *walk) owns(row *recordv1.Row) bool {
 	switch {
 	case row.GetChain() != 0:
-		return chain.Same(row.GetChain(), w.mark)
+		return record.SameChain(row.GetChain(), w.mark)
 	case adminclient.NameOf(row.GetSource()) == adminclient.NameOf(w.root) && emittedBy(w.key, w.outcome, row):
 		return true
 	}
@@ -120,7 +120,7 @@ func (w *walk) timersOf(ctx context.Context, shard uint32, at *recordv1.Ref) ([]
 	timers, err := adminclient.Timers(ctx, w.admin, &nodev1.ListTimersRequest{
 		Shard: shard, Tenant: w.root.GetTenant(), Kind: at.GetKind(), Id: at.GetId(), Chain: w.mark, Limit: timersShown,
 	})
-	return slices.DeleteFunc(timers, func(t *nodev1.TimerInfo) bool { return !chain.Same(t.GetTimer().GetChain(), w.mark) }), err
+	return slices.DeleteFunc(timers, func(t *nodev1.TimerInfo) bool { return !record.SameChain(t.GetTimer().GetChain(), w.mark) }), err
 }
 
 // waitingRows asks all shards for the command's events.
@@ -143,7 +143,7 @@ func (w *walk) waitingRows(ctx context.Context) []*recordv1.Row {
 
 func (w *walk) addRow(row *recordv1.Row) {
 	at := row.GetLaneSequence()
-	w.add(effect{cmp.Or(chain.Step(row.GetChain()), int(row.GetHops())), row.GetSource(), row.GetDestination(), at, at, row})
+	w.add(effect{cmp.Or(record.ChainStep(row.GetChain()), int(row.GetHops())), row.GetSource(), row.GetDestination(), at, at, row})
 }
 
 // add adds those events of an effect that come before the known ones of its lane, or after them.
@@ -188,8 +188,8 @@ func (w *walk) visit(ctx context.Context, at, source *recordv1.Ref) {
 		}
 	}
 	for _, l := range seen.GetOutgoing() {
-		if lane := l.GetLane(); chain.Same(lane.GetChain(), w.mark) {
-			w.add(effect{step: chain.Step(lane.GetChain()), from: at, to: l.GetDestination(), first: lane.GetNumbered(), last: lane.GetNumbered()})
+		if lane := l.GetLane(); record.SameChain(lane.GetChain(), w.mark) {
+			w.add(effect{step: record.ChainStep(lane.GetChain()), from: at, to: l.GetDestination(), first: lane.GetNumbered(), last: lane.GetNumbered()})
 		}
 	}
 	if err == nil && seen.GetLedger() == nil {

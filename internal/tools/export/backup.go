@@ -15,8 +15,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/apps/journal"
+	"writ/actors/apps/stored"
 	"writ/actors/entity"
-	"writ/base/catalogjson"
 	"writ/persistence"
 	journalv1 "writ/proto/writ/journal/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -186,7 +186,7 @@ func (r *backupReader) tables(ctx context.Context, l Line, tables entity.Entries
 			return err
 		}
 		table, key, _ := strings.Cut(e.Key, "\x00")
-		l.Table, l.Key, from = table, catalogjson.KeyText([]byte(key)), e.Key+"\x00"
+		l.Table, l.Key, from = table, stored.KeyText([]byte(key)), e.Key+"\x00"
 		if err := r.w.write(l, pack(e.Type, e.Data)); err != nil {
 			return err
 		}

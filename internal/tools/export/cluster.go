@@ -13,9 +13,9 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/apps/stored"
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/catalogjson"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -199,7 +199,7 @@ func (r *clusterReader) tables(ctx context.Context, l Line) error {
 				return err
 			}
 			for _, e := range page.GetEntries() {
-				l.Key = catalogjson.KeyText(e.GetKey())
+				l.Key = stored.KeyText(e.GetKey())
 				if err := r.send(ctx, l, e.GetValue()); err != nil {
 					return err
 				}

@@ -47,7 +47,7 @@ type Line struct {
 	// appended.
 	Version uint64 `json:"version,omitempty"`
 	Table   string `json:"table,omitempty"`
-	// Key is the key of a table entry, formatted by catalogjson.KeyText.
+	// Key is the key of a table entry, formatted by stored.KeyText.
 	Key      string    `json:"key,omitempty"`
 	Journal  string    `json:"journal,omitempty"`
 	Sequence uint64    `json:"sequence,omitempty"`

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/internal/tools/adminclient"
 )
 
@@ -42,7 +42,7 @@ func (f *failures) await(ctx context.Context, err error, log *slog.Logger, cfg C
 	if err := f.note(err, log, cfg); err != nil {
 		return err
 	}
-	pause.For(ctx, min(max(minBackoff, time.Since(f.since)/2), maxBackoff))
+	syncutil.Sleep(ctx, min(max(minBackoff, time.Since(f.since)/2), maxBackoff))
 	return nil
 }
 

@@ -15,7 +15,7 @@ import (
 
 	"writ/actors/apps/stored"
 	"writ/actors/entity"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/internal/services/query"
 	"writ/internal/tools/adminclient"
 )
@@ -195,7 +195,7 @@ func (f *follower) committed(before, after progress, b batch) {
 func (f *follower) standBy(ctx context.Context, t *table) error {
 	f.log.Info("another process writes this table: standing by")
 	f.failures.worked = true
-	for moved := time.Now(); time.Since(moved) < takeoverAfter && pause.For(ctx, takeoverAfter/10); {
+	for moved := time.Now(); time.Since(moved) < takeoverAfter && syncutil.Sleep(ctx, takeoverAfter/10); {
 		reading, cancel := context.WithTimeout(ctx, statementTimeout)
 		at, err := t.read(reading, f.db.pool, "")
 		cancel()

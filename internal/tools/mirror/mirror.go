@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/internal/tools/adminclient"
 )
 
@@ -155,7 +155,7 @@ func (m *Mirror) supervise(ctx context.Context, group *errgroup.Group) error {
 		if m.cfg.Once {
 			break
 		}
-		pause.For(ctx, describeEvery)
+		syncutil.Sleep(ctx, describeEvery)
 	}
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/internal/services/query"
 )
 
@@ -139,7 +139,7 @@ func (d *database) awaitAbandoned(ctx context.Context, from origin, kinds []stri
 			}
 			return nil
 		}
-		pause.For(ctx, d.watchEvery)
+		syncutil.Sleep(ctx, d.watchEvery)
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 	"regexp"
 	"strings"
 
-	"writ/base/shell"
+	"writ/base/textutil"
 )
 
 // copyDir is where a Go project keeps its copy of Writ.
@@ -26,7 +26,7 @@ type library struct {
 func libraries() map[string]library {
 	return map[string]library{
 		"go":         {dir: copyDir, marker: "go.mod", versionFile: "cmd/node/node/config.go", test: "go test ./..."},
-		"python":     {dir: "writ", embedded: "python/writ", marker: "_worker.py", versionFile: "_version.py", test: shell.Native().Python() + " -m unittest"},
+		"python":     {dir: "writ", embedded: "python/writ", marker: "_worker.py", versionFile: "_version.py", test: textutil.NativeShell().Python() + " -m unittest"},
 		"typescript": {dir: "src/writ", embedded: "typescript/src", marker: "worker.ts", versionFile: "version.ts", test: "npm test"},
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/base/shell"
+	"writ/base/textutil"
 )
 
 //go:embed all:_project
@@ -68,7 +68,7 @@ func Plan(ctx context.Context, dir, module, writ string) (*Project, error) {
 	}
 	p.texts = tree{"go.mod": from.goMod(p.Module), "go.sum": from.sums, agentsFile: agentsText("go")}
 	const protoImport = `"writ/schema/` // it does not depend on the module's path
-	fill := strings.NewReplacer(append(readmeWords(shell.Native()),
+	fill := strings.NewReplacer(append(readmeWords(textutil.NativeShell()),
 		"example.com/PROJECT", p.Module, "PROJECT", name, protoImport, protoImport, `"`+ownModule()+"/", `"`+from.module+"/")...)
 	err = p.texts.add(template, "_project", "", fill)
 	p.Files = p.texts.names()

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"writ/base/shell"
+	"writ/base/textutil"
 	"writ/sdk"
 )
 
@@ -29,7 +29,7 @@ func PlanWorker(dir, language string) (*Project, error) {
 	}
 	p.texts = tree{agentsFile: agentsText(language)}
 	err = errors.Join(
-		p.texts.add(workerTemplates, "_"+language, "", strings.NewReplacer(append(readmeWords(shell.Native()), "PROJECT", name)...)),
+		p.texts.add(workerTemplates, "_"+language, "", strings.NewReplacer(append(readmeWords(textutil.NativeShell()), "PROJECT", name)...)),
 		p.texts.add(sdk.Sources, library.embedded, library.dir, strings.NewReplacer()))
 	p.Files = p.texts.names()
 	return p, err
@@ -37,8 +37,8 @@ func PlanWorker(dir, language string) (*Project, error) {
 
 // readmeWords returns replacements for the programs in a README whose names depend on the operating system. The templates
 // have the names for Linux and macOS.
-func readmeWords(dialect shell.Dialect) []string {
-	if dialect == shell.POSIX {
+func readmeWords(dialect textutil.Shell) []string {
+	if dialect == textutil.POSIXShell {
 		return nil
 	}
 	return []string{

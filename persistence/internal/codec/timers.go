@@ -3,24 +3,24 @@ package codec
 import (
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"writ/base/timerrole"
+	"writ/base/record"
 	"writ/persistence/internal/wire"
 )
 
 // RoleOf returns the role for which the name in a timer's key is reserved.
-func RoleOf(key string) timerrole.Role {
+func RoleOf(key string) record.TimerRole {
 	_, rest, _ := CutRef(key)
 	name, _, _ := CutPart(rest)
-	return timerrole.Of(name, nil)
+	return record.RoleOf(name, nil)
 }
 
 // IsReplyKey reports whether a key of the timers bucket belongs to a deferred reply.
-func IsReplyKey(key string) bool { return RoleOf(key) == timerrole.PendingReply }
+func IsReplyKey(key string) bool { return RoleOf(key) == record.PendingReply }
 
 // Cancelled reports whether the state machine cancels the timer with the given key when its entity is deleted.
 func Cancelled(key string) bool {
 	fate := RoleOf(key).Rules().OnDeletion
-	return fate != timerrole.Survives && fate != timerrole.Completed
+	return fate != record.Survives && fate != record.Completed
 }
 
 // The timers bucket also holds an index of due times, so that a leader finds the next timers without reading

@@ -6,7 +6,7 @@ import (
 
 	"github.com/tidwall/btree"
 
-	"writ/base/longlock"
+	"writ/base/syncutil"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/extent"
 	"writ/persistence/internal/layout"
@@ -38,7 +38,7 @@ type store struct {
 	sum uint64
 
 	// committing is held from the start of a transaction until "latest" matches it.
-	committing longlock.Mutex
+	committing syncutil.LongMutex
 
 	mu       sync.Mutex // guards the remaining fields
 	latest   *version

@@ -1,7 +1,7 @@
 package machine
 
 import (
-	"writ/base/timerrole"
+	"writ/base/record"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/logentry"
 	"writ/persistence/internal/shardfile"
@@ -77,7 +77,7 @@ func (sm *Machine) removeFinished(list []logentry.FinishedTimer) {
 		codec.Must(err)
 		sm.delete(codec.FinishedBucket, due, indexed)
 		sm.delete(codec.FinishedBucket, key, sm.view.Assume(codec.FinishedBucket, key, digest))
-		if codec.RoleOf(key) == timerrole.EndedSaga {
+		if codec.RoleOf(key) == record.EndedSaga {
 			sm.raiseNumber(idleSinceKey(f), uint64(sm.Header.LogTime))
 		}
 	}

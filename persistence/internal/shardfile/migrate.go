@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"writ/base/durable"
 	"writ/base/system"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/layout"
@@ -73,7 +72,7 @@ func Migrate(path string, options Options, callbacks Migration) error {
 		err = system.Rename(m.temp, path)
 	}
 	if err == nil {
-		return durable.SyncDir(filepath.Dir(path))
+		return system.SyncDir(filepath.Dir(path))
 	}
 	if m.target != nil {
 		_ = system.Remove(m.temp) // the next attempt replaces it

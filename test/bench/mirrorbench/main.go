@@ -21,7 +21,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/cmd/node/cli"
 	v1 "writ/test/proto/writ/testing/v1"
 )
@@ -121,7 +121,7 @@ func (b *bench) run(ctx context.Context) {
 		defer close(samples)
 		began := time.Now()
 		_, rate = drive(b.duration, func(n int) bool {
-			pause.For(ctx, time.Until(began.Add(time.Duration(float64(n)/(capacity/2)*float64(time.Second)))))
+			syncutil.Sleep(ctx, time.Until(began.Add(time.Duration(float64(n)/(capacity/2)*float64(time.Second)))))
 			if s := b.send(ctx, rand.IntN(entities)); n%sampleEvery == 0 {
 				samples <- s
 			}
@@ -143,7 +143,7 @@ func (b *bench) run(ctx context.Context) {
 // lags returns the sorted times from each sample's acknowledgement until a query has shown its version.
 func (b *bench) lags(ctx context.Context, conn *pgx.Conn, samples <-chan sample) (lags []time.Duration) {
 	var waiting []sample
-	for open := true; open || len(waiting) > 0; pause.For(ctx, pollEvery) {
+	for open := true; open || len(waiting) > 0; syncutil.Sleep(ctx, pollEvery) {
 		for more := open; more; {
 			select {
 			case s, ok := <-samples:

@@ -12,7 +12,7 @@ import (
 	"github.com/dbos-inc/dbos-transact-golang/dbos"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 )
 
 func shopOnDBOS(ctx context.Context, r *run, vendorURL string) (*load, []string, error) {
@@ -52,7 +52,7 @@ func serveDBOS(address, database, vendorURL string) error {
 	if err != nil {
 		return err
 	}
-	if err := wait.Poll(ctx, "create the table of the stock", func(ctx context.Context) error {
+	if err := testutil.Poll(ctx, "create the table of the stock", func(ctx context.Context) error {
 		_, err := pool.Exec(ctx, `CREATE TABLE stock(sku text PRIMARY KEY, count bigint NOT NULL, price bigint NOT NULL)`)
 		return err
 	}); err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 )
 
 func serveNATS(dir, address, member string, members []string) error {
@@ -49,7 +49,7 @@ type jetStreamStore struct {
 
 func openJetStream(ctx context.Context, endpoints []string) (store, error) {
 	s := &jetStreamStore{accounts: make([]cached, entities), statements: make([]cached, entities)}
-	if err := wait.Poll(ctx, "connect to JetStream", func(context.Context) (err error) {
+	if err := testutil.Poll(ctx, "connect to JetStream", func(context.Context) (err error) {
 		s.conn, err = nats.Connect(strings.Join(endpoints, ","))
 		return err
 	}); err != nil {
@@ -59,7 +59,7 @@ func openJetStream(ctx context.Context, endpoints []string) (store, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s, wait.Poll(ctx, "create the streams", func(ctx context.Context) (err error) {
+	return s, testutil.Poll(ctx, "create the streams", func(ctx context.Context) (err error) {
 		ctx, cancel := context.WithTimeout(ctx, time.Second) // without a leader nobody answers
 		defer cancel()
 		for i, name := range []string{"accounts", "statements"} {

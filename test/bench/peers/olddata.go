@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/internal/tools/process"
 	"writ/test/bench/peers/aged"
 	"writ/test/bench/peers/volume"
@@ -61,7 +61,7 @@ func openAgedShop(ctx context.Context, binary string, grpc, web []string, inWork
 	if err == nil {
 		ctx, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
-		err = wait.Poll(ctx, "stock the items", s.restock)
+		err = testutil.Poll(ctx, "stock the items", s.restock)
 	}
 	if err != nil {
 		s.Close()

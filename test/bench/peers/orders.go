@@ -14,7 +14,7 @@ import (
 	"strings"
 	"sync"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/internal/tools/process"
 )
 
@@ -84,7 +84,7 @@ func openShop(ctx context.Context, r *run, start startShop, api routes, v *vendo
 		return nil, nil, err
 	}
 	shop := &shopCaller{routes: api, scheme: r.credentials.scheme(), client: r.credentials.httpClient(), addresses: addresses, placed: map[string]order{}}
-	return l, shop, wait.Poll(ctx, "stock the items", shop.fill)
+	return l, shop, testutil.Poll(ctx, "stock the items", shop.fill)
 }
 
 // shopOnWrit runs the order compiled into the nodes, with sinks that call the vendor over HTTP.

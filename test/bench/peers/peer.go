@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 )
 
 // peer measures the service on a store, whose servers start starts. Its CPU time leaves out the events that
@@ -35,7 +35,7 @@ func peer(name string, start func(*run) (endpoints []string, err error)) func(co
 		}
 		l := newLoad(r, payload)
 		return l.all(ctx, serviceCaller{conn}, func() error {
-			return wait.Poll(ctx, "wait for the relay", func(ctx context.Context) error { return check(ctx, conn, l.done) })
+			return testutil.Poll(ctx, "wait for the relay", func(ctx context.Context) error { return check(ctx, conn, l.done) })
 		})
 	}
 }
@@ -51,7 +51,7 @@ func dial(ctx context.Context, address string, options ...grpc.DialOption) (*grp
 }
 
 func awaitPort(ctx context.Context, address string) error {
-	return wait.Poll(ctx, "connect", func(context.Context) error {
+	return testutil.Poll(ctx, "connect", func(context.Context) error {
 		conn, err := net.Dial("tcp", address)
 		if err != nil {
 			return err

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/internal/tools/process"
 )
 
@@ -80,7 +80,7 @@ func openPostgres(ctx context.Context, endpoints []string) (_ store, err error) 
 	if s.events, err = pgxpool.New(ctx, url); err != nil {
 		return nil, err
 	}
-	return s, wait.Poll(ctx, "create the tables", func(ctx context.Context) error {
+	return s, testutil.Poll(ctx, "create the tables", func(ctx context.Context) error {
 		_, err := s.commands.Exec(ctx, fmt.Sprintf(postgresSchema, entities-1))
 		return err
 	})

@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 )
 
 // startReplicatedLog starts two followers of a bare log, and returns the leader's file and their addresses. With
@@ -73,7 +73,7 @@ func dialFollowers(ctx context.Context, addresses []string) (*followers, error) 
 	f := &followers{acks: make(chan int64, 1<<16), reads: make(chan chan struct{}, clients)}
 	for _, address := range addresses {
 		var conn net.Conn
-		if err := wait.Poll(ctx, "connect to a follower", func(context.Context) (err error) {
+		if err := testutil.Poll(ctx, "connect to a follower", func(context.Context) (err error) {
 			conn, err = net.Dial("tcp", address)
 			return err
 		}); err != nil {

@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/internal/tools/process"
 )
 
@@ -214,7 +214,7 @@ func startRestate(r *run, nodes int) (ingress, admin []string, _ error) {
 func register(ctx context.Context, admin, service string) error {
 	client := pooledClient()
 	defer client.CloseIdleConnections()
-	return wait.Poll(ctx, "register the service", func(ctx context.Context) error {
+	return testutil.Poll(ctx, "register the service", func(ctx context.Context) error {
 		status, body, err := postJSON(ctx, client, "http://"+admin+"/deployments", "register", deployment{"http://" + service})
 		if err == nil && status >= http.StatusMultipleChoices {
 			return fmt.Errorf("status %d: %s", status, body)

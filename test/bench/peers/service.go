@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"writ/base/apilimits"
+	"writ/base/rpc"
 )
 
 // serve is the gRPC service before a store, with its relay. It listens once the store is ready.
@@ -35,7 +35,7 @@ func serve(name, address string, endpoints []string) error {
 
 func newService(s store) *grpc.Server {
 	server := grpc.NewServer( // tuned as Writ's is
-		grpc.NumStreamWorkers(128), grpc.StaticStreamWindowSize(apilimits.StreamWindow), grpc.StaticConnWindowSize(apilimits.ConnectionWindow))
+		grpc.NumStreamWorkers(128), grpc.StaticStreamWindowSize(rpc.StreamWindow), grpc.StaticConnWindowSize(rpc.ConnectionWindow))
 	server.RegisterService(&grpc.ServiceDesc{ServiceName: "peers", Methods: []grpc.MethodDesc{
 		method("Execute", func(ctx context.Context, in []byte) ([]byte, error) {
 			answer, err := s.execute(ctx, in)

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 )
 
 // These name the rows of "make peers-versions".
@@ -196,7 +196,7 @@ func fromOneClient(start prepare) prepare {
 		l, via, audit, err := start(ctx, r)
 		if err == nil {
 			l.clients = 1
-			pause.For(ctx, firstReports)
+			syncutil.Sleep(ctx, firstReports)
 		}
 		return l, via, audit, err
 	}

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/process"
 	nodev1 "writ/proto/writ/node/v1"
@@ -70,7 +70,7 @@ func loadOnWrit(ctx context.Context, r *run, nodes, payload int) (l *load, audit
 		}
 		return err
 	}
-	return l, audit, wait.Poll(ctx, "wait for the leaders", func(ctx context.Context) error {
+	return l, audit, testutil.Poll(ctx, "wait for the leaders", func(ctx context.Context) error {
 		status, err := admin.Status(ctx, &nodev1.StatusRequest{})
 		if err == nil && !adminclient.LeadersSettled(status) {
 			return errors.New("the leaders are not balanced")

@@ -21,7 +21,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/worker"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/internal/tools/process"
 	nodev1 "writ/proto/writ/node/v1"
 	v1 "writ/test/proto/writ/testing/v1"
@@ -143,7 +143,7 @@ func (l *longCalls) deploy(ctx context.Context) error {
 func (l *longCalls) watch(ctx context.Context, report *log.Logger) ([][]memorySample, error) {
 	samples, began := make([][]memorySample, l.cluster.size), time.Now()
 	for finished := 0; finished < l.calls; {
-		over := !pause.For(ctx, sampleEvery)
+		over := !syncutil.Sleep(ctx, sampleEvery)
 		started, returned, err := l.progress()
 		if over {
 			return nil, fmt.Errorf("%d calls have started, and %d have returned: %w", started, returned, ctx.Err())

@@ -19,7 +19,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	accountv1 "writ/proto/writ/account/v1"
 	"writ/test/bench/load/plan"
 )
@@ -104,7 +104,7 @@ func bottleneckTriggers() (list []trigger) {
 // startVendor defines a sink with one slot on each node, whose receiver takes 50 ms.
 func startVendor(ctx context.Context, c *loadedCluster) (stop func(), _ error) {
 	vendor := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		pause.For(r.Context(), 50*time.Millisecond)
+		syncutil.Sleep(r.Context(), 50*time.Millisecond)
 		_, _ = io.WriteString(w, "{}")
 	}))
 	n := c.nodes[0]
@@ -145,7 +145,7 @@ func (r *workRun) offer(ctx context.Context, rate float64, duration time.Duratio
 	r.answered.Store(0)
 	r.rejected.Store(0)
 	began := time.Now()
-	for sent := 0.0; time.Since(began) < duration && pause.For(ctx, 10*time.Millisecond); {
+	for sent := 0.0; time.Since(began) < duration && syncutil.Sleep(ctx, 10*time.Millisecond); {
 		for ; sent < rate*time.Since(began).Seconds(); sent++ {
 			r.callers.Go(func() { r.once(ctx) })
 		}
@@ -166,7 +166,7 @@ func (r *workRun) measureCapacity(ctx context.Context, duration time.Duration) (
 			}
 		})
 	}
-	pause.For(ctx, duration)
+	syncutil.Sleep(ctx, duration)
 	capacity, _ = r.offer(ctx, 0, duration)
 	done.Store(true)
 	r.callers.Wait()
@@ -198,7 +198,7 @@ func (w *workload) overload(ctx context.Context, c *loadedCluster, random *rand.
 	recovered, _ := r.offer(calls, capacity/2, 5*time.Second)
 	cancel()
 	r.callers.Wait()
-	pause.For(ctx, errandLimit) // the open sagas still need their worker or vendor
+	syncutil.Sleep(ctx, errandLimit) // the open sagas still need their worker or vendor
 	return []result{
 		{"completed and answered ÷ capacity", answered / capacity, "≥", w.share, false},
 		{"undone ÷ ended", rejected / max(1, answered+rejected), "≤", 0.05, false},

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"writ/actors/client"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/internal/tools/process"
 )
 
@@ -174,7 +174,7 @@ func (c *boxCluster) fill(ctx context.Context, n, size int) error {
 // awaitCounts waits until the boxes 0 to n-1 have counted so many events and timers, and the receiver has got
 // so many calls. It fails if there are more.
 func (c *boxCluster) awaitCounts(ctx context.Context, n, counted, calls int) error {
-	for wait := time.Duration(0); pause.For(ctx, wait); wait = killInterval {
+	for wait := time.Duration(0); syncutil.Sleep(ctx, wait); wait = killInterval {
 		events, err := c.waiting(ctx)
 		if err != nil || events > 0 {
 			continue

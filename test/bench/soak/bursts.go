@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/internal/tools/process"
 )
 
@@ -53,7 +53,7 @@ func midnight(ctx context.Context, o options) ([]result, error) {
 			return nil, err
 		}
 		early := time.Until(due)
-		if !pause.For(ctx, early) {
+		if !syncutil.Sleep(ctx, early) {
 			return nil, ctx.Err()
 		}
 		err := c.watch(ctx, 1, func(ctx context.Context) error { return c.awaitCounts(ctx, n, n, 0) })
@@ -256,7 +256,7 @@ func (b burst) send(ctx context.Context, c *boxCluster) error {
 			})
 		},
 		func(ctx context.Context) error {
-			if !pause.For(ctx, b.Outage) {
+			if !syncutil.Sleep(ctx, b.Outage) {
 				return ctx.Err()
 			}
 			return c.receive()

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/internal/tools/process"
 )
 
@@ -110,7 +110,7 @@ func (l *life) limitMemory(ctx context.Context, memoryMB int) error {
 
 // take runs a step after some time of plain load, and records how long it took.
 func (l *life) take(ctx context.Context, step lifeStep, after time.Duration) error {
-	if err := l.watch(ctx, func(ctx context.Context) error { pause.For(ctx, after); return ctx.Err() }); err != nil {
+	if err := l.watch(ctx, func(ctx context.Context) error { syncutil.Sleep(ctx, after); return ctx.Err() }); err != nil {
 		return err
 	}
 	began := time.Now()

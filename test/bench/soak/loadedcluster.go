@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"writ/actors/client"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/bench/load/plan"
 )
@@ -168,7 +168,7 @@ func (c *loadedCluster) offer(p plan.Plan) (counts plan.Counts) {
 // run offers a load for the given time, and returns its counts per second. The load goes on afterwards.
 func (c *loadedCluster) run(ctx context.Context, p plan.Plan, duration time.Duration) plan.Counts {
 	a, began := c.offer(p), time.Now()
-	pause.For(ctx, duration)
+	syncutil.Sleep(ctx, duration)
 	b, s := c.offer(p), time.Since(began).Seconds()
 	return plan.Counts{
 		Offered: (b.Offered - a.Offered) / s, Answered: (b.Answered - a.Answered) / s, Prompt: (b.Prompt - a.Prompt) / s,
@@ -219,7 +219,7 @@ func (c *loadedCluster) observe(ctx context.Context, work func()) (h health) {
 	var checking sync.WaitGroup
 	checking.Go(func() {
 		for i, more := 1, true; more; i++ {
-			more = pause.For(working, checkInterval)
+			more = syncutil.Sleep(working, checkInterval)
 			h.newTerms = max(h.newTerms, c.check(ctx, i, &h)-firstTerms)
 		}
 	})

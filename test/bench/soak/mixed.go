@@ -18,7 +18,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/internal/tools/process"
 )
 
@@ -171,7 +171,7 @@ func (l *mixedLoad) submit(ctx context.Context, id string, command proto.Message
 	defer cancel()
 	for key := client.NewKey(); ; {
 		out, err := l.client.Submit(ctx, "doc", id, key, command, client.SubmitOptions{})
-		if err == nil || !pause.For(ctx, 100*time.Millisecond) {
+		if err == nil || !syncutil.Sleep(ctx, 100*time.Millisecond) {
 			return out, err
 		}
 	}

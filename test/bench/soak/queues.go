@@ -12,8 +12,8 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/pause"
 	"writ/base/problem"
+	"writ/base/syncutil"
 	"writ/internal/tools/process"
 	"writ/test/bench/load/plan"
 )
@@ -153,7 +153,7 @@ func (b backlog) probe(ctx context.Context, c *loadedCluster, duration time.Dura
 			func() error { _, err := c.client.Read(ctx, b.kind, b.probed(), client.ReadOptions{}); return err },
 			func() error { return b.submit(ctx, c, b.probed(), 0) },
 		} {
-			pause.For(ctx, rand.N(100*time.Millisecond))
+			syncutil.Sleep(ctx, rand.N(100*time.Millisecond))
 			began := time.Now()
 			if err := call(); err != nil {
 				return p90, err
@@ -179,7 +179,7 @@ func (b backlog) measure(ctx context.Context, c *loadedCluster) ([]result, error
 	}
 	var behind [2]float64
 	h := c.observe(ctx, func() { behind, err = b.probe(ctx, c, work*3/4) })
-	for waiting := 1.0; err == nil && waiting > 0 && time.Since(began) < 3*work && pause.For(ctx, time.Second); {
+	for waiting := 1.0; err == nil && waiting > 0 && time.Since(began) < 3*work && syncutil.Sleep(ctx, time.Second); {
 		waiting, err = c.total(ctx, "writ_outbox_rows")
 	}
 	return []result{

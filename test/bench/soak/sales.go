@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/client"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	accountv1 "writ/proto/writ/account/v1"
 	testingv1 "writ/test/proto/writ/testing/v1"
 )
@@ -88,7 +88,7 @@ func (l *salesLoad) submit(ctx context.Context, c salesCommand) (*client.Outcome
 		if e, failed := errors.AsType[*client.Error](err); !failed || e.Reason == client.ReasonInvalid || e.Reason == client.ReasonKeyReused {
 			return outcome, err
 		}
-		if !pause.For(ctx, 100*time.Millisecond) {
+		if !syncutil.Sleep(ctx, 100*time.Millisecond) {
 			return nil, err
 		}
 	}
@@ -118,7 +118,7 @@ func (l *salesLoad) start(ctx context.Context, perSecond float64) {
 					return err
 				}
 				l.answered[sender].Add(1)
-				pause.For(ctx, interval-time.Since(began))
+				syncutil.Sleep(ctx, interval-time.Since(began))
 			}
 			return nil
 		})

@@ -18,8 +18,8 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/pause"
 	"writ/base/problem"
+	"writ/base/syncutil"
 	"writ/internal/api/auth"
 	"writ/sharding"
 )
@@ -152,7 +152,7 @@ func (c *slowCluster) load(ctx context.Context, clients int, perSecond float64, 
 
 func (c *slowCluster) throughput(ctx context.Context, duration time.Duration) float64 {
 	before, began := c.answered.Load(), time.Now()
-	pause.For(ctx, duration)
+	syncutil.Sleep(ctx, duration)
 	return float64(c.answered.Load()-before) / time.Since(began).Seconds()
 }
 
@@ -160,7 +160,7 @@ func (c *slowCluster) throughput(ctx context.Context, duration time.Duration) fl
 func (c *slowCluster) listedAfter(ctx context.Context, part string) float64 {
 	ctx, cancel := context.WithTimeout(ctx, reactionTime)
 	defer cancel()
-	for began := time.Now(); pause.For(ctx, time.Second); {
+	for began := time.Now(); syncutil.Sleep(ctx, time.Second); {
 		status, _ := statusOf(ctx, c.nodes[0]) // a failed call lists nothing
 		for _, p := range status.GetProblems() {
 			if p.GetCode() == problem.NodeSlow && p.GetSubject().GetNode() == c.victim.id && strings.Contains(p.GetMessage(), part) {
@@ -207,7 +207,7 @@ func (p slowPart) compare(ctx context.Context, o options) (results []result, err
 			began := time.Now()
 			_, err := c.nodes[0].command(ctx, "cluster", "drain", c.victim.id, "--wait", "2m", "--addr", c.nodes[0].address(grpcPort))
 			drainTime = time.Since(began).Seconds()
-			pause.For(ctx, o.brief/12)
+			syncutil.Sleep(ctx, o.brief/12)
 			drained = c.throughput(ctx, o.brief/2)
 			return err
 		}))
@@ -239,7 +239,7 @@ func stalls(ctx context.Context, o options) ([]result, error) {
 				c.load(ctx, perSecond*int(period.Seconds()), perSecond, 1, led...)
 				for range 5 * o.brief / period {
 					err = errors.Join(err, c.victim.hangSyncs(hang))
-					pause.For(ctx, period)
+					syncutil.Sleep(ctx, period)
 				}
 				*percent = 100 * float64(c.late.Load()) / float64(c.answered.Load())
 				return err

@@ -13,8 +13,8 @@ import (
 	"strconv"
 	"time"
 
-	"writ/base/pause"
 	"writ/base/socket"
+	"writ/base/syncutil"
 	"writ/internal/tools/process"
 	"writ/test/chaos"
 )
@@ -173,7 +173,7 @@ func slowTriggers() []trigger {
 				err = errors.Join(err, set(c, i, level))
 				defer func() { err = errors.Join(err, set(c, i, 0)) }()
 			}
-			pause.For(ctx, duration)
+			syncutil.Sleep(ctx, duration)
 			return err
 		}}
 	}

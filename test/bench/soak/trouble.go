@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"writ/actors/client"
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/test/bench/load/plan"
 )
 
@@ -115,7 +115,7 @@ func shortenCPU(ctx context.Context, c *loadedCluster, random *rand.Rand, durati
 	for _, i := range victims(random) {
 		err = errors.Join(err, c.groups[i].limit(max(leastCores, c.cpu/oneOf(random, 3.0, 6))))
 	}
-	pause.For(ctx, duration)
+	syncutil.Sleep(ctx, duration)
 	return errors.Join(err, c.limitAll(c.cpu))
 }
 
@@ -124,7 +124,7 @@ func pauseNodes(ctx context.Context, c *loadedCluster, random *rand.Rand, durati
 		err = errors.Join(err, syscall.Kill(c.nodes[i].pid, syscall.SIGSTOP))
 		defer func() { err = errors.Join(err, syscall.Kill(c.nodes[i].pid, syscall.SIGCONT)) }()
 	}
-	pause.For(ctx, duration)
+	syncutil.Sleep(ctx, duration)
 	return err
 }
 
@@ -134,7 +134,7 @@ func restartNodes(ctx context.Context, c *loadedCluster, random *rand.Rand, dura
 	for _, i := range victims(random) {
 		restarts.Go(func() error {
 			c.nodes[i].stop(ctx, syscall.SIGKILL)
-			pause.For(ctx, duration)
+			syncutil.Sleep(ctx, duration)
 			took, err := c.nodes[i].start(ctx)
 			log.Printf("%s was ready after %v", c.nodes[i].id, took.Round(time.Second))
 			return err

@@ -82,7 +82,7 @@ func (o *overlay) changeProduct() {
 
 	const activation = "actors/internal/activation"
 	o.declare(activation, `
-		import ("writ/base/timerrole"; nodev1 "writ/proto/writ/node/v1"; recordv1 "writ/proto/writ/record/v1")
+		import ("writ/base/record"; nodev1 "writ/proto/writ/node/v1"; recordv1 "writ/proto/writ/record/v1")
 		//go:linkname storedSaga writ/test/combined.storedSaga
 		var storedSaga func(*recordv1.Timer, *recordv1.Commit, []*recordv1.Timer, *nodev1.Restore)
 		func (a *activation) showSagas(p *proposal) {

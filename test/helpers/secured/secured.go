@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/base/durable"
+	"writ/base/system"
 	"writ/cmd/node/node"
 	"writ/internal/api/auth"
 	"writ/internal/api/keys"
@@ -117,7 +117,7 @@ func (c *Credentials) path(name string) string { return filepath.Join(c.dir, nam
 
 // SetIssuers replaces the issuers file, which the nodes reload within two seconds.
 func (c *Credentials) SetIssuers(text string) error {
-	return durable.WriteFile(c.issuers, []byte(text), 0o600)
+	return system.WriteFileSynced(c.issuers, []byte(text), 0o600)
 }
 
 // Tenant returns the tenant of the application's calls.

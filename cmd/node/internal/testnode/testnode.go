@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"writ/base/wait"
+	"writ/base/testutil"
 	"writ/cmd/node/node"
 )
 
@@ -57,7 +57,7 @@ func Start(tb testing.TB, config node.Config) *node.Node {
 // AwaitReady waits until a node serves.
 func AwaitReady(tb testing.TB, n *node.Node) {
 	tb.Helper()
-	ctx, cancel := context.WithTimeout(tb.Context(), wait.Timeout)
+	ctx, cancel := context.WithTimeout(tb.Context(), testutil.WaitTimeout)
 	defer cancel()
 	if err := n.AwaitReady(ctx); err != nil {
 		tb.Fatalf("node %s is not ready: %v: %+v", n.Readiness().Node, err, n.Readiness())

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"writ/base/durable"
 	"writ/base/system"
 )
 
@@ -21,10 +20,10 @@ func (d directory) path(name string) string {
 
 func (d directory) Put(_ context.Context, name string, fill func(io.Writer) error) error {
 	path := d.path(name)
-	if err := durable.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+	if err := system.MkdirAllSynced(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	return durable.Replace(path, 0o600, fill)
+	return system.ReplaceSynced(path, 0o600, fill)
 }
 
 func (d directory) Get(_ context.Context, name string) (io.ReadCloser, error) {

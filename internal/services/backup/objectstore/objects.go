@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/base/durable"
+	"writ/base/system"
 )
 
 // Store is a directory or a bucket. It is safe for concurrent use.
@@ -31,7 +31,7 @@ type Info struct {
 }
 
 // Unfinished is the suffix of the temporary file that remains in a directory if a process dies during Put.
-const Unfinished = durable.TempSuffix
+const Unfinished = system.TempSuffix
 
 // Open returns the store for a directory path or for s3://BUCKET/PREFIX, without accessing it. For S3, it
 // reads the standard AWS environment variables with the given function. The AWS SDK supplies what they

@@ -6,7 +6,7 @@ import (
 	"errors"
 
 	"writ/actors/entity"
-	"writ/base/lineage"
+	"writ/base/metastate"
 	"writ/base/protoref"
 	"writ/internal/services/verify"
 	"writ/persistence"
@@ -54,10 +54,10 @@ func (all stores) reconcileAll(ctx context.Context, former *nodev1.MetaState, r 
 	if err != nil {
 		return err
 	}
-	expected, known := lineage.AppliedSurplus(former)
+	expected, known := metastate.AppliedSurplus(former)
 	r.appliedSurplus = surplus
 	if !all.force {
-		r.uncountedEvents = lineage.Latest(former).GetUncountedEvents()
+		r.uncountedEvents = metastate.LatestRestore(former).GetUncountedEvents()
 		if known { // a consistent cut causes no difference, so the audit must go on reporting any that exists
 			r.appliedSurplus = expected
 		}

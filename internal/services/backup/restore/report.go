@@ -9,8 +9,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"writ/base/lineage"
-	"writ/base/timerrole"
+	"writ/base/metastate"
+	"writ/base/record"
 	"writ/persistence"
 	"writ/persistence/replica"
 )
@@ -153,9 +153,9 @@ func newLane(name persistence.LaneName, missingAt string, first, last uint64) La
 }
 
 // losses returns the listed lanes in the form that the new cluster keeps for its sagas.
-func (r *Report) losses() (all []lineage.Loss) {
+func (r *Report) losses() (all []metastate.Loss) {
 	for _, l := range r.Lanes {
-		all = append(all, lineage.Loss{Source: l.name.Source, Destination: l.name.Destination, AtSource: l.MissingAt == AtSource})
+		all = append(all, metastate.Loss{Source: l.name.Source, Destination: l.name.Destination, AtSource: l.MissingAt == AtSource})
 	}
 	return all
 }
@@ -205,7 +205,7 @@ func (r *Report) addShard(ctx context.Context, store persistence.Orphan, shard S
 		s.LastCommand = time.Unix(0, at).UTC()
 	}
 	r.Shards = append(r.Shards, s)
-	for after := (timerrole.Position{}); ; {
+	for after := (record.Position{}); ; {
 		due, _, err := store.DueTimers(after, time.Now().UnixNano(), timersPage)
 		if err != nil || len(due) == 0 {
 			return err

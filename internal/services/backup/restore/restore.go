@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"writ/base/lineage"
+	"writ/base/metastate"
 	"writ/persistence"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
@@ -133,11 +133,11 @@ func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
 	if err != nil {
 		return nil, err
 	}
-	lineage.Latest(state).AppliedSurplus = &r.appliedSurplus
-	lineage.Latest(state).UncountedEvents = r.uncountedEvents
-	lineage.Latest(state).CompleteUntil = r.completeUntil()
-	lineage.RecordLosses(state, r.losses(), r.LanesMayBeIncomplete)
-	r.Done, r.Node, r.ClusterID, r.Epoch = true, c.Node, state.GetClusterId(), lineage.Latest(state).GetEpoch()
+	metastate.LatestRestore(state).AppliedSurplus = &r.appliedSurplus
+	metastate.LatestRestore(state).UncountedEvents = r.uncountedEvents
+	metastate.LatestRestore(state).CompleteUntil = r.completeUntil()
+	metastate.RecordLosses(state, r.losses(), r.LanesMayBeIncomplete)
+	r.Done, r.Node, r.ClusterID, r.Epoch = true, c.Node, state.GetClusterId(), metastate.LatestRestore(state).GetEpoch()
 	c.Progress("writing the data directory", 0, 0)
 	if err := replica.Seed(c.Dir, directory.Self, state, files); err != nil {
 		return nil, err

@@ -10,8 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"writ/base/format"
+	"writ/base/syncutil"
 	"writ/persistence"
-	"writ/persistence/replica/internal/syncutil"
 )
 
 // ErrCorrupt marks corruption that pebble itself does not detect.

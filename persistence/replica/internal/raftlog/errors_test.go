@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"writ/base/format"
-	"writ/persistence/replica/internal/syncutil"
+	"writ/base/syncutil"
 )
 
 func TestDamageIsToldFromTrouble(t *testing.T) {

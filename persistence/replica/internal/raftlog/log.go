@@ -12,8 +12,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"writ/base/syncutil"
 	"writ/persistence/consensus"
-	"writ/persistence/replica/internal/syncutil"
 )
 
 // Log holds one replica's Raft entries in the store that all of the node's replicas share. It also holds the

@@ -12,8 +12,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"writ/base/syncutil"
 	"writ/persistence/consensus"
-	"writ/persistence/replica/internal/syncutil"
 )
 
 // What is appended is never overwritten by what is filled ahead of it, and the file

@@ -10,8 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"writ/base/pause"
-	"writ/persistence/replica/internal/syncutil"
+	"writ/base/syncutil"
 )
 
 // scrubPoll is the interval at which a scrub of the log checks whether Pebble, the log's storage engine, has
@@ -51,7 +50,7 @@ func (l *Store) Scrub(ctx context.Context) error {
 		// Wait until Pebble has deleted the SSTable files that the compaction replaced. It does so in the
 		// background.
 		for err == nil && l.db.Metrics().Table.ObsoleteCount+l.db.Metrics().Table.ZombieCount > 0 {
-			pause.For(ctx, scrubPoll)
+			syncutil.Sleep(ctx, scrubPoll)
 			err = ctx.Err()
 		}
 		return err
@@ -66,7 +65,7 @@ func (l *Store) Flush(ctx context.Context) error {
 	}
 	select {
 	case <-flushed:
-		pause.For(ctx, scrubPoll)
+		syncutil.Sleep(ctx, scrubPoll)
 		return ctx.Err()
 	case <-l.failed:
 		return syncutil.ErrEnded

@@ -16,8 +16,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"writ/base/fault"
+	"writ/base/syncutil"
 	"writ/base/system"
-	"writ/persistence/replica/internal/syncutil"
 )
 
 // These constants size the pebble store. Most log entries live only for seconds, and an entry that is trimmed

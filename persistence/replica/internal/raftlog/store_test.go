@@ -14,8 +14,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/google/go-cmp/cmp"
 
+	"writ/base/syncutil"
 	"writ/persistence/consensus"
-	"writ/persistence/replica/internal/syncutil"
 	"writ/sharding"
 )
 

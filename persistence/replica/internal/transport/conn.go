@@ -8,8 +8,8 @@ import (
 	"net"
 	"time"
 
-	"writ/base/pause"
 	"writ/base/socket"
+	"writ/base/syncutil"
 	"writ/sharding"
 )
 
@@ -30,7 +30,7 @@ func (t *Transport) Accept() {
 			return
 		default:
 			t.config.Logger.Warn("accept", slog.Any("error", err))
-			pause.For(t.ctx, acceptPause)
+			syncutil.Sleep(t.ctx, acceptPause)
 		}
 	}
 }

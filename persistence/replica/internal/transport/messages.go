@@ -10,9 +10,8 @@ import (
 	"net"
 	"time"
 
-	"writ/base/pause"
+	"writ/base/syncutil"
 	"writ/persistence/consensus"
-	"writ/persistence/replica/internal/syncutil"
 	"writ/sharding"
 )
 
@@ -156,7 +155,7 @@ func (t *Transport) carry(to route, q *syncutil.Queue[Envelope], keepalives io.W
 	})
 	if err != nil {
 		t.Warn("raft: a node cannot be reached", to.node, err)
-		pause.For(ctx, redialPause)
+		syncutil.Sleep(ctx, redialPause)
 		return
 	}
 	go func() {
@@ -207,7 +206,7 @@ func (t *Transport) receive(ctx context.Context, conn net.Conn, peer hello) erro
 	// sender's small messages would not fill its socket buffer, and TCP would keep retrying.
 	in := &arrivals{Reader: conn}
 	go func() {
-		for pause.For(ctx, t.config.IdleTimeout/4) {
+		for syncutil.Sleep(ctx, t.config.IdleTimeout/4) {
 			_, _ = conn.Write([]byte{in.keepalive()}) // if this fails, the read below fails too
 		}
 	}()

@@ -1003,7 +1003,7 @@ type Row struct {
 	// From format 12 on: set if the event is a request that its sink sends with these zeros, and with plain decimals.
 	Zeros *Zeros `protobuf:"bytes,21,opt,name=zeros,proto3" json:"zeros,omitempty"`
 	// The command that has led to this event, and the number of steps since. Older events lack it. It is only for
-	// diagnosis. See the package base/chain.
+	// diagnosis. See the package base/record.
 	Chain uint64 `protobuf:"varint,30,opt,name=chain,proto3" json:"chain,omitempty"`
 	// The pending reply whose command led to this event.
 	Awaited       *Awaited `protobuf:"bytes,40,opt,name=awaited,proto3" json:"awaited,omitempty"`
@@ -2208,7 +2208,7 @@ type Mutation struct {
 	// An encoded Indexed, which accompanies the entity's state. A state without it is
 	// removed from all indexes.
 	Indexed []byte `protobuf:"bytes,6,opt,name=indexed,proto3" json:"indexed,omitempty"`
-	// In place of a timer's value: its difference from the stored one. See base/delta.
+	// In place of a timer's value: its difference from the stored one. See base/record.
 	Patch         []byte `protobuf:"bytes,7,opt,name=patch,proto3" json:"patch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

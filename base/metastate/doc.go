@@ -1,0 +1,2 @@
+// Package metastate changes the meta state, and reads the cluster's lineage from it.
+package metastate

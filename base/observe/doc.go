@@ -1,0 +1,2 @@
+// Package observe records what an application does: traces, metrics, and the latest failures of its code.
+package observe

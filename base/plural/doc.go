@@ -1,2 +1,0 @@
-// Package plural formats a number with its noun.
-package plural

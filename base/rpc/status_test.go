@@ -1,0 +1,110 @@
+package rpc_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	spb "google.golang.org/genproto/googleapis/rpc/status"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"writ/actors/entity"
+	"writ/base/rpc"
+)
+
+func TestFromStatusOfOthers(t *testing.T) {
+	t.Parallel()
+	unavailable := status.Error(codes.Unavailable, "connection refused")
+	gone, cancel := context.WithCancel(t.Context())
+	cancel()
+	bounded, cancelBounded := context.WithTimeout(t.Context(), time.Hour)
+	defer cancelBounded()
+	tests := map[string]struct {
+		ctx  context.Context //nolint:containedctx // an argument of the test's table
+		err  error
+		sent bool
+		want error
+	}{
+		"unavailable, not sent": {t.Context(), unavailable, false, &entity.Error{Reason: entity.NotExecuted}},
+		"unavailable, sent":     {t.Context(), unavailable, true, &entity.Error{Reason: entity.OutcomeUnknown}},
+		"deadline of the peer":  {t.Context(), status.Error(codes.DeadlineExceeded, ""), true, &entity.Error{Reason: entity.OutcomeUnknown}},
+		"our deadline there":    {bounded, status.Error(codes.DeadlineExceeded, ""), true, context.DeadlineExceeded},
+		"our deadline, unsent":  {bounded, status.Error(codes.DeadlineExceeded, ""), false, &entity.Error{Reason: entity.NotExecuted}},
+		"pool closed":           {t.Context(), status.Error(codes.Canceled, ""), false, &entity.Error{Reason: entity.NotExecuted}},
+		"internal, sent":        {t.Context(), status.Error(codes.Internal, "x"), true, &entity.Error{Reason: entity.OutcomeUnknown}},
+		"not a status":          {t.Context(), errors.New("x"), true, &entity.Error{Reason: entity.OutcomeUnknown}},
+		"caller gone":           {gone, status.Error(codes.Canceled, ""), true, context.Canceled},
+		"another domain":        {t.Context(), withInfo(codes.InvalidArgument, "INVALID", "example.com"), true, &entity.Error{Reason: entity.OutcomeUnknown}},
+		"a newer reason":        {t.Context(), withInfo(codes.InvalidArgument, "NEW_WORD", "writ"), true, &entity.Error{Reason: entity.OutcomeUnknown}},
+		"ours":                  {t.Context(), withInfo(codes.Unavailable, "NOT_EXECUTED", "writ"), true, &entity.Error{Reason: entity.NotExecuted}},
+		"ours, caller gone":     {gone, withInfo(codes.Unavailable, "NOT_EXECUTED", "writ"), true, &entity.Error{Reason: entity.NotExecuted}},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			got := rpc.FromStatus(tt.ctx, tt.err, tt.sent)
+			if entity.ReasonOf(got) != entity.ReasonOf(tt.want) || entity.ReasonOf(tt.want) == "" && !errors.Is(got, tt.want) {
+				t.Errorf("got %v, want %v", got, tt.want)
+			}
+		})
+	}
+}
+
+func withInfo(code codes.Code, reason, domain string) error {
+	st, err := status.New(code, "text").WithDetails(&errdetails.ErrorInfo{Reason: reason, Domain: domain})
+	if err != nil {
+		return err
+	}
+	return st.Err()
+}
+
+// FuzzFromStatus: whatever another node sends, the result is an error of this
+// process within the bounds, and turning it back and forth changes nothing.
+func FuzzFromStatus(f *testing.F) {
+	seed, err := proto.Marshal(status.Convert(rpc.ToStatus(entity.Errorf(entity.NotExecuted, "no leader").With("leader", "n2"))).Proto())
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(seed, true)
+	f.Add([]byte{}, false)
+	retry, err := proto.Marshal(&spb.Status{Code: 14, Details: []*anypb.Any{pack(f, &errdetails.RetryInfo{RetryDelay: &durationpb.Duration{Seconds: -1 << 62}})}})
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(retry, true)
+	f.Fuzz(func(t *testing.T, data []byte, sent bool) {
+		st := &spb.Status{}
+		if proto.Unmarshal(data, st) != nil || st.GetCode() == 0 {
+			return
+		}
+		var first, second *entity.Error
+		if !errors.As(rpc.FromStatus(t.Context(), status.ErrorProto(st), sent), &first) {
+			t.Fatal("not an entity error")
+		}
+		if len(first.Message) > 3<<10 || len(first.Details) > 16 || first.RetryAfter < 0 {
+			t.Fatalf("out of bounds: %+v", first)
+		}
+		wire := rpc.ToStatus(first)
+		if !errors.As(rpc.FromStatus(t.Context(), wire, sent), &second) {
+			t.Fatal("not an entity error")
+		}
+		if diff := cmp.Diff(wire.Error(), rpc.ToStatus(second).Error()); diff != "" || first.Reason != second.Reason {
+			t.Fatalf("changed on the way back: %s", diff)
+		}
+	})
+}
+
+func pack(tb testing.TB, m proto.Message) *anypb.Any {
+	tb.Helper()
+	packed, err := anypb.New(m)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return packed
+}
