@@ -1,4 +1,4 @@
-package activation_test
+package activation
 
 import (
 	"cmp"
@@ -13,7 +13,6 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"writ/actors/entity"
-	"writ/actors/internal/activation"
 	schemav1 "writ/proto/writ/schema/v1"
 )
 
@@ -75,15 +74,15 @@ func TestRetriesAcrossDeploys(t *testing.T) {
 		{one, list, `s: "a"`, `s: "a" s: "a"`},
 	} {
 		first, retry := command(t, row[0], row[2]), command(t, row[1], cmp.Or(row[3], row[2]))
-		stored := activation.annotateDeclarations(entity.Fingerprints(first), first)
+		stored := annotateDeclarations(entity.Fingerprints(first), first)
 		if !entity.SameCommand(first, stored) {
 			t.Errorf("%q: the note hides the fingerprint", row)
 		}
-		if same := activation.sameButRedeclared(retry, stored); same != (row[3] == "") {
+		if same := sameButRedeclared(retry, stored); same != (row[3] == "") {
 			t.Errorf("%q: same is %v", row, same)
 		}
 	}
-	if activation.sameButRedeclared(command(t, one, "n: 0"), entity.Fingerprints(command(t, one, ""))) {
+	if sameButRedeclared(command(t, one, "n: 0"), entity.Fingerprints(command(t, one, ""))) {
 		t.Error("a key without a note takes zero for unset")
 	}
 }
@@ -94,7 +93,7 @@ func TestADecimalBecomesRequired(t *testing.T) {
 	retry := command(t, "optional string price = 1; optional int64 n = 2;", `price: "0" n: 0`)
 	for text, want := range map[string]bool{"": true, `price: "0"`: true, `price: "1"`: false} {
 		first := command(t, "string price = 1; int64 n = 2;", text)
-		if activation.sameButRedeclared(retry, activation.annotateDeclarations(entity.Fingerprints(first), first)) != want {
+		if sameButRedeclared(retry, activation.annotateDeclarations(entity.Fingerprints(first), first)) != want {
 			t.Errorf("after %q, same must be %v", text, want)
 		}
 	}
