@@ -192,15 +192,15 @@ linters:
             "**/internal/services/auditlog/*.go", "**/internal/services/guarantee/*.go", "**/internal/services/query/*.go",
             "**/internal/services/crashloop/*.go", "**/internal/node/localnode/*.go", "**/internal/services/verify/*.go",
           ]
-          deny: [{pkg: google.golang.org/grpc, desc: "return an entity.Error; the API layer turns it into a status"}]
+          deny: [{pkg: google.golang.org/grpc, desc: "return a model.Error; the API layer turns it into a status"}]
         no-testify:
           list-mode: lax
           files: [$all]
           deny: [{pkg: github.com/stretchr/testify, desc: use the standard library and go-cmp}]
     errcheck:
       exclude-functions:
-        - (*writ/actors/entity.Error).With
-        - (*writ/actors/entity.Error).Retry
+        - (*writ/base/model.Error).With
+        - (*writ/base/model.Error).Retry
         - (io.ReadCloser).Close
     exhaustive:
       default-signifies-exhaustive: false
@@ -239,9 +239,8 @@ linters:
       - {path: '^(actors/entitytest|cmd/node/testruntime)/', linters: [forbidigo], text: 'synctest'}
       # Commands, events and queries are declared as variables.
       - {path: '^(examples/(piggybank|shop|billing|guides|sagas)|test/conformance)/', linters: [gochecknoglobals]}
-      # base/entityext reaches these embedded fields through a generic function.
-      - {path: '^actors/entity/', linters: [unused], text: '(kind|handler|registry|context)Part is unused'}
-      - {path: '^(actors/entity|base/entityext)/', linters: [unused], text: '(asUndo|field value|\.part) is unused'}
+      # This method makes an Undo satisfy UndoOf, which the linter misses.
+      - {path: '^actors/entity/', linters: [unused], text: 'asUndo is unused'}
       # Tests join only short strings.
       - {path: '_test\.go', linters: [modernize], text: 'stringsbuilder'}
       # This test checks how a worker reports a recipe's error to its node.
@@ -249,13 +248,11 @@ linters:
       # Examples print: their output is what is compared.
       - {path: 'example_test\.go', linters: [forbidigo], text: 'slog'}
       # Clock and randomness are banned only where the bytes must be the same on every replica.
-      - {path-except: '^(persistence/[^/]+\.go|persistence/internal/|actors/(entity|account)/|sharding/[^/]+\.go)', linters: [forbidigo], text: 'state machine'}
+      - {path-except: '^(persistence/[^/]+\.go|persistence/internal/|actors/(entity|account)/|base/model/|sharding/[^/]+\.go)', linters: [forbidigo], text: 'state machine'}
       - {path: '_test\.go', linters: [forbidigo], text: 'state machine|raw clock'}
       # Gossip starts before any clock has been compared.
       - {path: '^sharding/membership/gossip\.go', linters: [forbidigo], text: 'raw clock'}
       - {path: '^(cmd|examples)/', linters: [forbidigo], text: 'slog'}
-      # These names of actors/entity are deprecated for applications only.
-      - {linters: [staticcheck], text: "SA1019: .*Only Writ's runtime uses this"}
       # The formats of shard files and of backups' keys prescribe these.
       - {path: '^persistence/(internal|persistencetest)/', linters: [staticcheck], text: 'SA1019: .*s2\.Encode'}
       - {path: '^internal/services/backup/', linters: [staticcheck], text: 'SA1019: .*X25519'}

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/relay"
+	"writ/base/model"
 	"writ/base/problem"
 	writv1 "writ/proto/writ/v1"
 )
@@ -27,7 +27,7 @@ const (
 
 // EntityLoad describes how busy one entity is.
 type EntityLoad struct {
-	Ref   entity.Ref
+	Ref   model.Ref
 	Shard uint32
 	admission.Load
 }
@@ -125,6 +125,6 @@ func (r *Runtime) openShards() []*shard {
 }
 
 // HungHandler returns the message of the handler that blocks an entity, or "", and for how long it has run.
-func (r *Runtime) HungHandler(ref entity.Ref) (message string, since time.Duration) {
+func (r *Runtime) HungHandler(ref model.Ref) (message string, since time.Duration) {
 	return r.node.HungHandler(ref)
 }

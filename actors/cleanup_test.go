@@ -16,6 +16,7 @@ import (
 	"writ/actors/entity"
 	"writ/base/format"
 	"writ/base/format/former"
+	"writ/base/model"
 	"writ/base/record"
 	"writ/base/task"
 	recordv1 "writ/proto/writ/record/v1"
@@ -108,7 +109,7 @@ func (u *upkeep) kind(options []entity.KindOption) entity.Definer {
 	entity.Handle(k, func(c *entity.Context, _, cmd *num) (*num, error) {
 		name := time.Duration(cmd.GetValue()).String()
 		if refuses := u.refuses.Load(); refuses != nil && (*refuses)(c.ID(), name) {
-			c.Abort(entity.Errorf(entity.NotExecuted, "no worker"))
+			(*model.Run)(c).Abort(entity.Errorf(entity.NotExecuted, "no worker"))
 			return &num{}, nil
 		}
 		note(c, name, c.Due())

@@ -6,12 +6,12 @@ import (
 	"time"
 
 	"writ/actors"
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 func TestConfigInvalid(t *testing.T) {
 	t.Parallel()
-	registry, err := entity.NewRegistry(kind("counter", hooks{}))
+	registry, err := model.NewRegistry(kind("counter", hooks{}))
 	noError(t, err)
 	limits := func(change func(*actors.Limits)) actors.Limits {
 		l := actors.DefaultLimits()

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"sync/atomic"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 // crowded is the set of a shard's entities that have reached their limit of calls in progress. Forward
@@ -15,11 +15,11 @@ import (
 // Only the shard actor writes the set, and it always stores a new map. The map has at most
 // ShardCalls/EntityCalls entries.
 type crowded struct {
-	entries atomic.Pointer[map[entity.Ref]*entry] // nil if the set is empty
+	entries atomic.Pointer[map[model.Ref]*entry] // nil if the set is empty
 }
 
 // full reports whether an entity is known to be at its limit of calls in progress.
-func (c *crowded) full(ref entity.Ref, limit int) bool {
+func (c *crowded) full(ref model.Ref, limit int) bool {
 	entries := c.entries.Load()
 	if entries == nil {
 		return false
@@ -47,8 +47,8 @@ func (c *crowded) tidy(limit int) {
 	}
 }
 
-func stillFull(old *map[entity.Ref]*entry, limit int, also ...*entry) map[entity.Ref]*entry {
-	entries := map[entity.Ref]*entry{}
+func stillFull(old *map[model.Ref]*entry, limit int, also ...*entry) map[model.Ref]*entry {
+	entries := map[model.Ref]*entry{}
 	if old != nil {
 		for ref, e := range *old {
 			if e.calls.Load() >= int64(limit) {
@@ -76,7 +76,7 @@ func (c *crowded) forget(e *entry) {
 // clear removes all entities. It is called at the end of a term.
 func (c *crowded) clear() { c.entries.Store(nil) }
 
-func (c *crowded) store(entries map[entity.Ref]*entry) {
+func (c *crowded) store(entries map[model.Ref]*entry) {
 	if len(entries) == 0 {
 		c.entries.Store(nil)
 		return

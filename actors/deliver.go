@@ -6,10 +6,10 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
-	"writ/actors/entity"
 	"writ/actors/internal/activation"
 	"writ/actors/internal/admission"
 	"writ/base/fault"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -44,7 +44,7 @@ func (r *Runtime) DeliverBatch(
 	b := &batch{calls: make([]*admission.Call, 0, cap(answers))}
 	s, err := r.routeBatch(ctx, req, b, answers)
 	if err != nil {
-		r.cfg.Metrics.Add(Refused, string(entity.ReasonOf(err)), cap(answers))
+		r.cfg.Metrics.Add(Refused, string(model.ReasonOf(err)), cap(answers))
 		return err
 	}
 	// Count the lanes that routeBatch has already refused. Their answers are the first in the channel.
@@ -60,7 +60,7 @@ func (r *Runtime) DeliverBatch(
 		answer, _ := a.Value.(*nodev1.DeliverResponse)
 		answered(a.lane, answer, a.Err)
 		if err := fault.Point(fault.MidBatch); err != nil {
-			return entity.Errorf(entity.OutcomeUnknown, "%v", err)
+			return model.Errorf(model.OutcomeUnknown, "%v", err)
 		}
 	}
 	return nil
@@ -78,7 +78,7 @@ func nextAnswer(ctx context.Context, s *shard, answers <-chan laneAnswer) (laneA
 	case <-s.left:
 	case <-s.ended:
 	}
-	return laneAnswer{}, entity.Errorf(entity.OutcomeUnknown, "shard %d was closed in the middle of a batch", s.Number)
+	return laneAnswer{}, model.Errorf(model.OutcomeUnknown, "shard %d was closed in the middle of a batch", s.Number)
 }
 
 // routeBatch creates a call for each lane, and sends the admitted calls to the shard actor.
@@ -93,7 +93,7 @@ func (r *Runtime) routeBatch(
 		c := admission.NewCall(ctx)
 		c.Metrics, c.Done = r.cfg.Metrics, func(a admission.Answer) { answers <- laneAnswer{i, a} }
 		if err := r.admitDelivery(s, c, lane); err != nil {
-			r.cfg.Metrics.Add(Refused, string(entity.ReasonOf(err)), 1)
+			r.cfg.Metrics.Add(Refused, string(model.ReasonOf(err)), 1)
 			c.Done(admission.Answer{Err: err})
 			continue
 		}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"writ/actors"
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -29,7 +29,7 @@ func (c *twoLeaders) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchR
 
 func (c *twoLeaders) deliver(ctx context.Context, req *nodev1.DeliverBatchRequest, answered answerFunc) error {
 	if c.refused.Load() == int64(req.GetShard()) {
-		return entity.Errorf(entity.NotExecuted, "it has moved")
+		return model.Errorf(model.NotExecuted, "it has moved")
 	}
 	return c.w.rt.DeliverBatch(ctx, req, answered)
 }
@@ -53,7 +53,7 @@ func TestShardsOfOneNodeShareACall(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 		c := &twoLeaders{}
 		c.refused.Store(-1)
-		c.w = newWorld(t, worldConfig{shards: shards, kinds: []entity.Definer{emitter("a"), kind("b", hooks{})}, change: func(cfg *actors.Config) {
+		c.w = newWorld(t, worldConfig{shards: shards, kinds: []model.Definer{emitter("a"), kind("b", hooks{})}, change: func(cfg *actors.Config) {
 			cfg.Transport = c
 		}})
 		expect := func(what string, events func(shard uint32) uint64) {

@@ -14,7 +14,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -49,8 +49,8 @@ func TestRemovedFieldsWaitForTheMetaGroup(t *testing.T) {
 		}
 		return nil
 	}})}, change: func(c *actors.Config) {
-		c.UpgradePatience, entityext.Of(c.Registry).History = time.Nanosecond, removals{}
-		entityext.Of(c.Registry).CatchUp = func() error {
+		c.UpgradePatience, c.Registry.History = time.Nanosecond, removals{}
+		c.Registry.CatchUp = func() error {
 			if asked.Add(1) <= outage {
 				return entity.Errorf(entity.NotExecuted, "no leader")
 			}
@@ -80,7 +80,7 @@ func TestRetryAfterItsKindIsRemoved(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldConfig{kinds: deskKinds(), change: func(c *actors.Config) {
 		c.Window, c.Passivation = func(string) time.Duration { return 20 * time.Millisecond }, 80*time.Millisecond
-		entityext.Of(c.Registry).History = removals{}
+		c.Registry.History = removals{}
 	}})
 	forgotten, issued := asking("forgotten", "all"), timestamppb.Now()
 	forgotten.change = func(r *writv1.SubmitRequest) { r.IssuedAt = issued }
@@ -89,7 +89,7 @@ func TestRetryAfterItsKindIsRemoved(t *testing.T) {
 	}
 	w.metrics.until(t, func() bool { return w.stores[0].ExpiredThrough() != 0 })
 	w.begin("pending", "wait")
-	entityext.Of(w.cfg.Registry).Store(&entityext.Snapshot[*entity.Definition]{})
+	w.cfg.Registry.Store(&model.Snapshot{})
 	for reason, s := range map[entity.Reason]submitted{entity.Expired: forgotten, entity.OutcomeUnknown: asking("pending", "wait"), entity.Invalid: asking("new", "")} {
 		_, err := w.submit(s)
 		wantReason(t, err, reason)
@@ -117,16 +117,16 @@ func TestKindWithAJournalIsRemovedWhileItsHandlerRuns(t *testing.T) {
 	var registry atomic.Pointer[entity.Registry]
 	removeKinds := func(what string) {
 		if what == "remove" {
-			entityext.Of(registry.Load()).Store(&entityext.Snapshot[*entity.Definition]{})
+			registry.Load().Store(&model.Snapshot{})
 		}
 	}
 	w := newWorld(t, worldConfig{kinds: []entity.Definer{diaryKind(removeKinds)}})
 	registry.Store(w.cfg.Registry)
-	kinds, a := entityext.Of(w.cfg.Registry).Load(), ref("diary", "a")
+	kinds, a := w.cfg.Registry.Load(), ref("diary", "a")
 	_, err := w.submit(submitted{ref: a, key: "1", command: &text{Value: "remove"}})
 	wantReason(t, err, entity.NotExecuted)
 
-	entityext.Of(w.cfg.Registry).Store(kinds)
+	w.cfg.Registry.Store(kinds)
 	w.must(a, "2", &text{})
 	w.wantState(a, 1, 1)
 }

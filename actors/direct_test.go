@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"writ/actors/entity"
 	"writ/actors/sink"
+	"writ/base/model"
 	"writ/base/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -36,9 +36,9 @@ func TestDirectCallsTakeOneRecordEachAndLeaveNothing(t *testing.T) {
 		if records != 6 { // the start, three calls and two undos
 			w.t.Errorf("the saga has taken %d records", records)
 		}
-		w.want("$a $a2 $b", entity.RequestDeclined, "+$a +$a2 -$a2 -$a")
+		w.want("$a $a2 $b", model.RequestDeclined, "+$a +$a2 -$a2 -$a")
 		w.wantCalls("4 taken, 1 declined, 0 discarded, 5 direct")
-		for _, out := range []entity.Ref{ref("out", "$a"), ref("out", "$b")} {
+		for _, out := range []model.Ref{ref("out", "$a"), ref("out", "$b")} {
 			if _, ledger := w.stored(out); ledger != nil || w.lane(theFlow, out) != nil || w.lane(out, theFlow) != nil {
 				w.t.Errorf("%v has left a ledger or a lane", out)
 			}
@@ -158,7 +158,7 @@ func TestLedgerContinuesFromADirectAttempt(t *testing.T) {
 		w.pass(flowDeadline / 2)
 		w.want("$b", stillOpen, "")
 		w.pass(time.Minute)
-		w.want("$b", entity.SagaDeadline, "")
+		w.want("$b", model.SagaDeadline, "")
 	})
 }
 
@@ -179,9 +179,9 @@ func TestEndedDirectCallCannotBeSkipped(t *testing.T) {
 		noError(w.t, w.changeLane(theFlow, out, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Pause{Pause: &recordv1.Pause{}}}))
 		noError(w.t, w.operate(nodev1.ChangeSagaRequest_ABANDON, ""))
 		w.pass(time.Second)
-		wantReason(w.t, w.skipFirst(theFlow, out), entity.NotYet)
+		wantReason(w.t, w.skipFirst(theFlow, out), model.NotYet)
 		w.pass(2 * flowDeadline)
-		wantReason(w.t, w.skipFirst(theFlow, out), entity.Invalid)
+		wantReason(w.t, w.skipFirst(theFlow, out), model.Invalid)
 		w.behave("paused=out")
 		w.replay(theFlow, out)
 		w.pass(time.Second)

@@ -6,16 +6,16 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/actors/internal/activation"
 	"writ/actors/internal/admission"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
 
 // Forward executes one client call on a shard that this node leads. It is safe for concurrent use.
 //
-// The error is an *entity.Error, or the context's error, in which case the outcome is unknown. A stored
+// The error is a *model.Error, or the context's error, in which case the outcome is unknown. A stored
 // rejection is returned as a response, not as an error. Responses may be shared between callers and must not
 // be modified.
 func (r *Runtime) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
@@ -43,12 +43,12 @@ func (r *Runtime) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 	case *nodev1.ForwardRequest_Cancel:
 		err = r.node.OpenOutcome(c, req.GetTenant(), body.Cancel, true)
 	default:
-		err = entity.Errorf(entity.Invalid, "the request carries no call")
+		err = model.Errorf(model.Invalid, "the request carries no call")
 	}
 	if err != nil {
 		answer, err := r.node.RecallRemoved(req, err)
 		if err != nil {
-			r.cfg.Metrics.Add(Refused, string(entity.ReasonOf(err)), 1)
+			r.cfg.Metrics.Add(Refused, string(model.ReasonOf(err)), 1)
 		}
 		return answer, err
 	}
@@ -81,7 +81,7 @@ func (r *Runtime) enter(ctx context.Context, number uint32, c *admission.Call) (
 	c.Metrics, c.Reply = r.cfg.Metrics, make(chan admission.Answer, 1)
 	s, err := r.route(number, c)
 	if err != nil {
-		r.cfg.Metrics.Add(Refused, string(entity.ReasonOf(err)), 1)
+		r.cfg.Metrics.Add(Refused, string(model.ReasonOf(err)), 1)
 		return nil, err
 	}
 	select {
@@ -90,7 +90,7 @@ func (r *Runtime) enter(ctx context.Context, number uint32, c *admission.Call) (
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	case <-s.left:
-		return nil, entity.Errorf(entity.OutcomeUnknown,
+		return nil, model.Errorf(model.OutcomeUnknown,
 			"the shard was closed while one of its handlers had not returned: retry with the same key")
 	case <-s.ended:
 	}
@@ -103,7 +103,7 @@ func (r *Runtime) enter(ctx context.Context, number uint32, c *admission.Call) (
 		}
 		// This should not happen, because a shard actor answers every other call before it stops.
 		r.log.Error("a call was left unanswered by a shard actor that has stopped", slog.String("entity", c.Ref.String()))
-		return nil, entity.Errorf(entity.OutcomeUnknown, "the shard was closed: retry with the same key")
+		return nil, model.Errorf(model.OutcomeUnknown, "the shard was closed: retry with the same key")
 	}
 }
 
@@ -136,9 +136,9 @@ func (r *Runtime) route(number uint32, c *admission.Call) (*shard, error) {
 	return s, nil
 }
 
-func (r *Runtime) checkShard(number uint32, ref entity.Ref) error {
+func (r *Runtime) checkShard(number uint32, ref model.Ref) error {
 	if owns, known := r.cfg.Owns(number, ref); known && !owns {
-		return entity.Errorf(entity.NotExecuted, "entity %s does not belong to shard %d", ref, number)
+		return model.Errorf(model.NotExecuted, "entity %s does not belong to shard %d", ref, number)
 	}
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/apps/journal"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/testutil"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
@@ -25,7 +25,7 @@ func TestStalledReadModelLeavesRoomForCommands(t *testing.T) {
 		c.Journals.Learn("t", map[string]uint32{"digest": 1})
 	}})
 	w.transport.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
-		return nil, entity.Errorf(entity.NotExecuted, "away")
+		return nil, model.Errorf(model.NotExecuted, "away")
 	})
 	diary := ref("diary", "j0")
 	for i := range 20 {

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/testutil"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
@@ -47,7 +47,7 @@ func (l *log) apply(term uint64, logTime int64, records ...*recordv1.Record) []e
 	if term < l.term {
 		errs := make([]error, len(records))
 		for i := range errs {
-			errs[i] = entity.Errorf(entity.NotExecuted, "a later term has begun")
+			errs[i] = model.Errorf(model.NotExecuted, "a later term has begun")
 		}
 		return errs
 	}
@@ -141,7 +141,7 @@ func (l *leadership) waiting() int { return l.Len() }
 // end ends the leadership. What waits gets the given result, NOT_EXECUTED if nil.
 func (l *leadership) end(commitResult error) {
 	if commitResult == nil {
-		commitResult = entity.Errorf(entity.NotExecuted, "leadership was lost")
+		commitResult = model.Errorf(model.NotExecuted, "leadership was lost")
 	}
 	// Cancel under the lock, so that no record fails while the context is still live. A relay would retry.
 	l.set(func() {

@@ -6,12 +6,12 @@ import (
 	"iter"
 
 	"writ/actors/apps/saga"
-	"writ/actors/entity"
 	"writ/actors/internal/activation"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
 	"writ/actors/internal/relay"
 	"writ/actors/sink"
+	"writ/base/model"
 	"writ/base/protoref"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
@@ -24,7 +24,7 @@ import (
 //
 // If the entity is the ledger of a read model, it is reset instead of deleted. The ledger still records which
 // revision serves reads, but forgets how many journal entries the read model has missed.
-func (r *Runtime) Delete(ctx context.Context, number uint32, ref entity.Ref) (err error) {
+func (r *Runtime) Delete(ctx context.Context, number uint32, ref model.Ref) (err error) {
 	c := admission.NewCall(ctx)
 	c.Work = activation.ForcedDeletion{}
 	if c.Ref, _, err = r.node.CheckRef(ref.Tenant, &writv1.EntityRef{Kind: ref.Kind, Id: ref.ID}); err != nil {
@@ -35,11 +35,11 @@ func (r *Runtime) Delete(ctx context.Context, number uint32, ref entity.Ref) (er
 }
 
 // Maintain makes an entity do one step of its background work for journals and read models, and reports
-// whether anything was committed. This node must lead the entity's shard. An error without an [entity.Reason]
+// whether anything was committed. This node must lead the entity's shard. An error without a [model.Reason]
 // means that the entity cannot make progress with that work, and its text says why.
-func (r *Runtime) Maintain(ctx context.Context, number uint32, ref entity.Ref, work *journalv1.Maintenance) (bool, error) {
+func (r *Runtime) Maintain(ctx context.Context, number uint32, ref model.Ref, work *journalv1.Maintenance) (bool, error) {
 	if r.cfg.Journals.Plan(ref.Kind) == nil {
-		return false, entity.Errorf(entity.Invalid, "kind %q has neither a journal nor a projection", ref.Kind)
+		return false, model.Errorf(model.Invalid, "kind %q has neither a journal nor a projection", ref.Kind)
 	}
 	c := admission.NewCall(ctx)
 	c.Ref, c.Work = ref, work
@@ -59,11 +59,11 @@ func (r *Runtime) UpdateLane(ctx context.Context, number uint32, update *recordv
 	switch update.GetChange().(type) {
 	case *recordv1.LaneUpdate_Resume, *recordv1.LaneUpdate_Pause, *recordv1.LaneUpdate_Skip:
 	default:
-		return entity.Errorf(entity.Invalid, "a lane change must be resume, pause or skip")
+		return model.Errorf(model.Invalid, "a lane change must be resume, pause or skip")
 	}
 	source := protoref.Entity(update.GetSource())
 	if !r.cfg.Limits.ValidRef(source) {
-		return entity.Errorf(entity.Invalid, "the lane's source is not a valid entity name")
+		return model.Errorf(model.Invalid, "the lane's source is not a valid entity name")
 	}
 	destination := protoref.Entity(update.GetDestination())
 	if sequence := update.GetSkip(); sequence != 0 {
@@ -73,7 +73,7 @@ func (r *Runtime) UpdateLane(ctx context.Context, number uint32, update *recordv
 		}
 		leadership := s.latestLeadership.Load()
 		if leadership == nil {
-			return entity.Errorf(entity.NotExecuted, "node %s does not lead shard %d: repeat the skip", r.cfg.Node, number)
+			return model.Errorf(model.NotExecuted, "node %s does not lead shard %d: repeat the skip", r.cfg.Node, number)
 		}
 		taken, err := r.sender.SkipAtDestination(ctx, *leadership, s.Store, source, destination, sequence)
 		if err != nil {
@@ -82,7 +82,7 @@ func (r *Runtime) UpdateLane(ctx context.Context, number uint32, update *recordv
 		if taken {
 			defer func() {
 				if err != nil {
-					err = entity.Errorf(entity.OutcomeUnknown,
+					err = model.Errorf(model.OutcomeUnknown,
 						"%v has skipped the event, but its lane may not have recorded that (%v): repeat the skip", destination, err)
 				}
 			}()
@@ -97,20 +97,20 @@ func (r *Runtime) UpdateLane(ctx context.Context, number uint32, update *recordv
 
 // DeliverInstead delivers another payload as the first waiting event of a lane, on behalf of an operator. This node must
 // lead the emitter's shard. Restart the lane afterwards, so that it acknowledges the event.
-func (r *Runtime) DeliverInstead(ctx context.Context, number uint32, source, destination entity.Ref, sequence uint64, event *recordv1.Payload) error {
+func (r *Runtime) DeliverInstead(ctx context.Context, number uint32, source, destination model.Ref, sequence uint64, event *recordv1.Payload) error {
 	s := r.shard(number)
 	if s == nil {
 		return activation.ErrNoReplica(r.cfg.Node, number)
 	}
 	leadership := s.latestLeadership.Load()
 	if leadership == nil {
-		return entity.Errorf(entity.NotExecuted, "node %s does not lead shard %d: repeat the command", r.cfg.Node, number)
+		return model.Errorf(model.NotExecuted, "node %s does not lead shard %d: repeat the command", r.cfg.Node, number)
 	}
 	return r.sender.DeliverInstead(ctx, *leadership, s.Store, source, destination, sequence, event)
 }
 
 // WakeLane makes an active lane deliver now, instead of after its backoff. This node must lead the emitter's shard.
-func (r *Runtime) WakeLane(ctx context.Context, number uint32, source, destination entity.Ref) error {
+func (r *Runtime) WakeLane(ctx context.Context, number uint32, source, destination model.Ref) error {
 	c := admission.NewCall(ctx)
 	c.Ref, c.Work = source, &relay.Change{To: destination}
 	_, err := r.enter(ctx, number, c)
@@ -151,7 +151,7 @@ func (r *Runtime) SinkAttempts(number uint32) []sink.AttemptName {
 }
 
 // ResumeRunningCall has a lane delivered whose function waits for its takeover, even if a backlog has set the lane aside.
-func (r *Runtime) ResumeRunningCall(source, destination entity.Ref) {
+func (r *Runtime) ResumeRunningCall(source, destination model.Ref) {
 	if s := r.shard(r.cfg.ShardOf(source)); s != nil {
 		if b := s.backlog.Load(); b != nil {
 			b.ResumeRunning(relay.LaneName{Source: source, Destination: destination})
@@ -197,7 +197,7 @@ func (r *Runtime) ChangeTimer(ctx context.Context, number uint32, req *nodev1.Ch
 	c := admission.NewCall(ctx)
 	c.Ref, c.Work = protoref.Entity(req.GetEntity()), req
 	if !r.cfg.Limits.ValidRef(c.Ref) || !config.ValidName(req.GetName(), activation.MaxTimerName) {
-		return entity.Errorf(entity.Invalid, "give the tenant, kind and id of the entity, and the name of the timer")
+		return model.Errorf(model.Invalid, "give the tenant, kind and id of the entity, and the name of the timer")
 	}
 	_, err := r.enter(ctx, number, c)
 	return err
@@ -215,7 +215,7 @@ func (r *Runtime) ChangeChildSaga(ctx context.Context, number uint32, req *nodev
 	c.Ref = protoref.Entity(req.GetEntity())
 	c.Work = &saga.ChangeRequest{ChangeSagaRequest: req, Parent: parent}
 	if !r.cfg.Limits.ValidRef(c.Ref) || !config.ValidName(req.GetSaga(), activation.MaxTimerName) {
-		return entity.Errorf(entity.Invalid, "give the tenant, kind and id of the entity, and the id of the saga")
+		return model.Errorf(model.Invalid, "give the tenant, kind and id of the entity, and the id of the saga")
 	}
 	_, err := r.enter(ctx, number, c)
 	return err
@@ -224,7 +224,7 @@ func (r *Runtime) ChangeChildSaga(ctx context.Context, number uint32, req *nodev
 // LaneTrouble returns why a lane is stuck: the transient error of its latest delivery, or the reason why it
 // cannot be purged. It returns "" if no reason is known. Only the node that leads the emitter's shard knows
 // these reasons.
-func (r *Runtime) LaneTrouble(number uint32, source, destination entity.Ref) string {
+func (r *Runtime) LaneTrouble(number uint32, source, destination model.Ref) string {
 	s := r.shard(number)
 	if s == nil {
 		return ""
@@ -239,7 +239,7 @@ func (r *Runtime) LaneTrouble(number uint32, source, destination entity.Ref) str
 }
 
 // LaneFailing reports whether a lane's latest delivery has ended with a transient error. It does not read the store.
-func (r *Runtime) LaneFailing(number uint32, source, destination entity.Ref) bool {
+func (r *Runtime) LaneFailing(number uint32, source, destination model.Ref) bool {
 	s := r.shard(number)
 	if s == nil {
 		return false
@@ -250,17 +250,17 @@ func (r *Runtime) LaneFailing(number uint32, source, destination entity.Ref) boo
 
 // LanePostponed reports whether the handler at a lane's destination has answered the latest delivery
 // with NotYet.
-func (r *Runtime) LanePostponed(number uint32, source, destination entity.Ref) bool {
+func (r *Runtime) LanePostponed(number uint32, source, destination model.Ref) bool {
 	s := r.shard(number)
 	if s == nil {
 		return false
 	}
 	_, reason := s.TransientErrors.Of(source, destination)
-	return reason == entity.NotYet && !r.cfg.Sinks.MayBe(destination.Kind)
+	return reason == model.NotYet && !r.cfg.Sinks.MayBe(destination.Kind)
 }
 
 // CallPostponed reports whether a lane to a sink waits because the receiver has answered NotYet.
-func (r *Runtime) CallPostponed(number uint32, source, destination entity.Ref) bool {
+func (r *Runtime) CallPostponed(number uint32, source, destination model.Ref) bool {
 	s := r.shard(number)
 	if s == nil {
 		return false
@@ -270,7 +270,7 @@ func (r *Runtime) CallPostponed(number uint32, source, destination entity.Ref) b
 }
 
 // CallInProgress reports whether the first call of a lane to a sink runs within its timeout, or waits in a queue that moves.
-func (r *Runtime) CallInProgress(number uint32, source, destination entity.Ref) bool {
+func (r *Runtime) CallInProgress(number uint32, source, destination model.Ref) bool {
 	s := r.shard(number)
 	if s == nil {
 		return false
@@ -290,8 +290,8 @@ func (r *Runtime) CallInProgress(number uint32, source, destination entity.Ref) 
 
 // UnpurgedLanes yields the emitter and the destination of each lane that this node has failed to purge from a
 // shard. LaneTrouble returns the reasons.
-func (r *Runtime) UnpurgedLanes(number uint32) iter.Seq2[entity.Ref, entity.Ref] {
-	return func(yield func(source, destination entity.Ref) bool) {
+func (r *Runtime) UnpurgedLanes(number uint32) iter.Seq2[model.Ref, model.Ref] {
+	return func(yield func(source, destination model.Ref) bool) {
 		if s := r.shard(number); s != nil {
 			s.purgeFailures.Lanes(yield)
 		}
@@ -302,7 +302,7 @@ func (r *Runtime) UnpurgedLanes(number uint32) iter.Seq2[entity.Ref, entity.Ref]
 // timer's shard. TimerDelay knows only the reasons that are kept in memory, for example that the node does
 // not trust its clock, or that the last attempt to fire the timer was refused. It ignores any reason that is
 // stored with the timer.
-func (r *Runtime) TimerDelay(number uint32, ref entity.Ref, name string) string {
+func (r *Runtime) TimerDelay(number uint32, ref model.Ref, name string) string {
 	held, s := r.cfg.TimersHeld(), r.shard(number)
 	if held != "" || s == nil {
 		return held

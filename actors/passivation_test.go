@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"writ/actors"
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 func (w *world) live() int { return w.metrics.get("activations") - w.metrics.get("passivations") }
@@ -63,7 +63,7 @@ func TestIdleEntitiesFollowTheBudget(t *testing.T) {
 // An entity that has emitted once keeps no relay. One that goes on emitting does, until it pauses.
 func TestDrainedRelayEnds(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
-		w := newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("b", hooks{})}})
+		w := newWorld(t, worldConfig{kinds: []model.Definer{emitter("a"), kind("b", hooks{})}})
 		const shardAndEntities = 3
 		for i, want := range []int{0, 1} {
 			w.must(ref("a", "1"), fmt.Sprint(i), &text{Value: "b/1"})

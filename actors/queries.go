@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -46,7 +46,7 @@ func (r *Runtime) answerQueries(ctx context.Context, req *nodev1.DeliverBatchReq
 func (r *Runtime) answerQuery(ctx context.Context, shard uint32, event *recordv1.Row) (*sinkv1.Answer, error) {
 	to := event.GetDestination()
 	if event == nil || to.GetTenant() != event.GetSource().GetTenant() {
-		return nil, entity.Errorf(entity.Invalid, "a batch of queries has another event, or a query for another tenant")
+		return nil, model.Errorf(model.Invalid, "a batch of queries has another event, or a query for another tenant")
 	}
 	return r.node.AnswerQuery(event, func() (*writv1.ReadResponse, error) {
 		res, err := r.Forward(ctx, &nodev1.ForwardRequest{Shard: shard, Tenant: to.GetTenant(), Call: &nodev1.ForwardRequest_Read{Read: &writv1.ReadRequest{

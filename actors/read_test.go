@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"writ/actors"
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
@@ -32,9 +32,9 @@ func TestRead(t *testing.T) {
 		t.Errorf("query: %v, %v", answer, err)
 	}
 	_, err = w.readWith(e, double(false))
-	wantReason(t, err, entity.Invalid)
+	wantReason(t, err, model.Invalid)
 	_, err = w.readWith(e, func(r *writv1.ReadRequest) { r.Query = pack(t, &text{}) })
-	wantReason(t, err, entity.Invalid)
+	wantReason(t, err, model.Invalid)
 
 	// Speculative state is not read, and nothing is read before the barrier.
 	w.leaderships[0].hold()
@@ -85,10 +85,10 @@ func TestReadWhoseCallerLeaves(t *testing.T) {
 		w.leaderships[0].release()
 		w.read(e) // answered in turn: the other one waits for its version now
 		_, err := w.rt.Forward(t.Context(), req)
-		wantReason(t, err, entity.Overloaded)
+		wantReason(t, err, model.Overloaded)
 		leave()
 		wantGone(t, <-left, context.Canceled)
-		w.metrics.until(t, func() bool { return w.metrics.get(string(actors.Refused)+" "+string(entity.NotExecuted)) > i })
+		w.metrics.until(t, func() bool { return w.metrics.get(string(actors.Refused)+" "+string(model.NotExecuted)) > i })
 	}
 	w.must(e, "1", &num{Value: 1})
 	if _, version := w.read(e); version != 1 {
@@ -128,7 +128,7 @@ func TestReadMinVersion(t *testing.T) {
 	_, err := w.rt.Forward(ctx, req)
 	wantGone(t, err, context.DeadlineExceeded)
 	_, err = w.readWith(e, func(r *writv1.ReadRequest) { r.MinVersion, r.Consistency = 9, writv1.Consistency_STALE })
-	wantReason(t, err, entity.NotExecuted)
+	wantReason(t, err, model.NotExecuted)
 }
 
 // Reads that wait for a version that is far off keep no command out. Too many of
@@ -155,8 +155,8 @@ func TestWaitingReads(t *testing.T) {
 	one := make(chan error, 1)
 	wait(one)
 	err := <-one
-	wantReason(t, err, entity.Overloaded)
-	var is *entity.Error
+	wantReason(t, err, model.Overloaded)
+	var is *model.Error
 	if errors.As(err, &is) && is.RetryAfter == 0 {
 		t.Error("no hint when to retry")
 	}
@@ -214,7 +214,7 @@ func TestOutcomeAndCancel(t *testing.T) {
 	}
 	want("never", false, writv1.OutcomeResponse_CANCELLED)
 	_, err := w.submit(submitted{ref: e, key: "never", command: &num{Value: 1}})
-	wantReason(t, err, entity.Cancelled)
+	wantReason(t, err, model.Cancelled)
 
 	leadership := w.leaderships[0]
 	leadership.hold()
@@ -244,13 +244,13 @@ func TestOutcomeAndCancel(t *testing.T) {
 	if err := <-cancelled; err != nil {
 		t.Error(err)
 	}
-	wantReason(t, (<-behind).err, entity.Cancelled)
+	wantReason(t, (<-behind).err, model.Cancelled)
 	w.wantValue(e, 6)
-	leadership.fail(func(*recordv1.Record) (error, bool) { return entity.Errorf(entity.OutcomeUnknown, "?"), false })
+	leadership.fail(func(*recordv1.Record) (error, bool) { return model.Errorf(model.OutcomeUnknown, "?"), false })
 	_, err = ask("unsure", true)
-	wantReason(t, err, entity.OutcomeUnknown)
+	wantReason(t, err, model.OutcomeUnknown)
 	leadership.fail(nil)
-	if _, err := ask("", false); entity.ReasonOf(err) != entity.Invalid {
+	if _, err := ask("", false); model.ReasonOf(err) != model.Invalid {
 		t.Error(err)
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/base/testutil"
 	nodev1 "writ/proto/writ/node/v1"
@@ -274,7 +275,7 @@ func TestReplyDeadlines(t *testing.T) {
 	w.wantEnded("k", entity.ReplyTimeout)
 
 	w.begin("o", "wait")
-	name := entity.ReplyTimer(string(proto.MessageName(&text{})), "o")
+	name := model.ReplyTimer(string(proto.MessageName(&text{})), "o")
 	_, rec := w.stored(desk)
 	change := &nodev1.ChangeTimerRequest{Entity: protoref.Of(desk), Name: name, Set: rec.GetVersion(), Action: nodev1.ChangeTimerRequest_CANCEL}
 	wantReason(t, w.rt.ChangeTimer(t.Context(), 0, change), entity.Invalid)
@@ -391,7 +392,7 @@ func TestForcedDeletionDatesItsReports(t *testing.T) {
 	}})
 	w := newWorld(t, worldConfig{kinds: append(deskKinds(), intake), change: func(c *actors.Config) {
 		c.Registry.SetReport(func(proto.Message, *entity.Rejection) proto.Message { return &num{} })
-		c.Registry.Carry(&flag{}, func(def *entity.Definition, c *entity.Context, state, event proto.Message) error {
+		c.Registry.Carry(&flag{}, func(def *entity.Definition, c *model.Run, state, event proto.Message) error {
 			defer c.DeferCarried(event)
 			return c.Try(def.Command(string(proto.MessageName(&text{}))), state, &text{})
 		})

@@ -6,9 +6,9 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
-	"writ/actors/entity"
 	"writ/actors/internal/activation"
 	"writ/actors/internal/relay"
+	"writ/base/model"
 )
 
 // This file passes lanes whose events wait in the store to the relays of their emitters. An activation that
@@ -24,7 +24,7 @@ const (
 
 // restarts holds the entities whose lanes are resumed after restartDelay.
 type restarts struct {
-	entities map[entity.Ref]struct{}
+	entities map[model.Ref]struct{}
 	due      time.Time
 }
 
@@ -61,7 +61,7 @@ func (s *shardActor) resumeLanes(c actor.Context, page relay.Page) {
 
 // resumeEntity makes an entity send on the given lanes, or on all its lanes if none is given. It returns false
 // if the entity is stopping, hangs or cannot be started.
-func (s *shardActor) resumeEntity(c actor.Context, ref entity.Ref, m activation.Resume) bool {
+func (s *shardActor) resumeEntity(c actor.Context, ref model.Ref, m activation.Resume) bool {
 	e := s.entries[ref]
 	if e == nil {
 		var err error
@@ -79,12 +79,12 @@ func (s *shardActor) resumeEntity(c actor.Context, ref entity.Ref, m activation.
 }
 
 // restart resumes the lanes of an entity whose activation has stopped before its events were delivered.
-func (s *shardActor) restart(c actor.Context, ref entity.Ref, exit activation.Exit) {
+func (s *shardActor) restart(c actor.Context, ref model.Ref, exit activation.Exit) {
 	if !exit.Failed && s.resumeEntity(c, ref, activation.Resume{}) {
 		return
 	}
 	if s.restarts.entities == nil {
-		s.restarts = restarts{map[entity.Ref]struct{}{}, s.now.Add(restartDelay)}
+		s.restarts = restarts{map[model.Ref]struct{}{}, s.now.Add(restartDelay)}
 	}
 	s.restarts.entities[ref] = struct{}{}
 }

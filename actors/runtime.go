@@ -10,7 +10,6 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
-	"writ/actors/entity"
 	"writ/actors/internal/activation"
 	"writ/actors/internal/actorsystem"
 	"writ/actors/internal/admission"
@@ -18,6 +17,7 @@ import (
 	"writ/actors/internal/purge"
 	"writ/actors/internal/relay"
 	"writ/actors/internal/timerqueue"
+	"writ/base/model"
 )
 
 // Runtime hosts the activations of one node. All methods may be called from any
@@ -227,7 +227,7 @@ func (r *Runtime) ReservedBytes() int64 {
 // ReserveForSearch waits until there is memory for a search's answer of the given encoded size. The caller must
 // hold no other reservation, and must call release. The only error is that of ctx.
 func (r *Runtime) ReserveForSearch(ctx context.Context, tenant string, size int64) (release func(), err error) {
-	loan := r.node.Memory().Searches().Await(ctx, entity.Ref{Tenant: tenant}, activation.WorkBytes(size))
+	loan := r.node.Memory().Searches().Await(ctx, model.Ref{Tenant: tenant}, activation.WorkBytes(size))
 	if loan == nil {
 		return nil, ctx.Err()
 	}
@@ -293,6 +293,6 @@ func (r *Runtime) submit(number uint32, c *admission.Call) {
 	}
 }
 
-func errClosed() *entity.Error {
-	return entity.Errorf(entity.NotExecuted, "the node is shutting down")
+func errClosed() *model.Error {
+	return model.Errorf(model.NotExecuted, "the node is shutting down")
 }

@@ -9,9 +9,8 @@ import (
 	"time"
 
 	"writ/actors/apps/saga"
-	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
@@ -19,7 +18,7 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-const stillOpen = string(entity.InFlight)
+const stillOpen = string(model.InFlight)
 
 func TestSagaEndsByItself(t *testing.T) {
 	t.Parallel()
@@ -28,26 +27,26 @@ func TestSagaEndsByItself(t *testing.T) {
 		"all steps":                {"a $b $c!", "", "done", "+a +$b +$c"},
 		"first step rejects":       {"code a", "code=reject", "NO", ""},
 		"step rejects":             {"a $b code", "code=reject", "NO", "+a +$b -$b -a"},
-		"step waits too long":      {"a code", "code=wait", entity.SagaDeadline, "+a -a"},
+		"step waits too long":      {"a code", "code=wait", model.SagaDeadline, "+a -a"},
 		"entity rejects":           {"a $b c", "+c=reject", "NO", "+a +$b -$b -a"},
-		"sink declines":            {"a $b $c!", "+$c=reject", entity.RequestDeclined, "+a +$b -$b -a"},
+		"sink declines":            {"a $b $c!", "+$c=reject", model.RequestDeclined, "+a +$b -$b -a"},
 		"invalid":                  {"a b", "+b=invalid", "INVALID", "+a -a"},
 		"private":                  {"a private", "", "DENIED", "+a -a"},
 		"large reply":              {"a b", "+b=large", "TOO_LARGE", "+a -a"},
 		"one of several":           {"a1,a2,a3", "+a2=reject", "NO", "+a1 +a3 -a3 -a1"},
-		"late sibling":             {"a $b,$c", "+$b=late +$c=slowly-rejects", entity.RequestDeclined, "+a +$b -$b -a"},
-		"late entity":              {"a b c", "+b=late", entity.SagaDeadline, "+a +b -b -a"},
-		"late sink":                {"a $b", "+$b=late", entity.SagaDeadline, "+a +$b -$b -a"},
-		"entity waits too long":    {"a b", "+b=wait", entity.SagaDeadline, "+a -a"},
-		"sink waits too long":      {"a $b?", "+$b=wait", entity.SagaDeadline, "+a -a"},
+		"late sibling":             {"a $b,$c", "+$b=late +$c=slowly-rejects", model.RequestDeclined, "+a +$b -$b -a"},
+		"late entity":              {"a b c", "+b=late", model.SagaDeadline, "+a +b -b -a"},
+		"late sink":                {"a $b", "+$b=late", model.SagaDeadline, "+a +$b -$b -a"},
+		"entity waits too long":    {"a b", "+b=wait", model.SagaDeadline, "+a -a"},
+		"sink waits too long":      {"a $b?", "+$b=wait", model.SagaDeadline, "+a -a"},
 		"late irreversible":        {"a $b! c", "+$b=late", "done", "+a +$b +c"},
 		"recovery":                 {"a b? c", "+b=reject", "done", "+a b:NO +c"},
 		"recovery keeps undos":     {"a1,a2? c", "+a2=reject +c=reject", "NO", "+a1 a:NO1 -a1"},
 		"timeout of a request":     {"a~? $b~? c", "+a=wait +$b=wait", "done", "a:REQUEST_EXPIRED $b:REQUEST_EXPIRED +c"},
 		"sleep":                    {"a sleep b", "", "done", "+a +b"},
-		"sleep beyond deadline":    {"a sleep sleep b", "", entity.SagaDeadline, "+a -a"},
+		"sleep beyond deadline":    {"a sleep sleep b", "", model.SagaDeadline, "+a -a"},
 		"new deadline":             {"extend sleep sleep b", "", "done", "+b"},
-		"wait times out":           {"a wait", "", entity.WaitTimeout, "+a -a"},
+		"wait times out":           {"a wait", "", model.WaitTimeout, "+a -a"},
 		"recovery from a wait":     {"a wait? b", "", "done", "+a :WAIT_TIMEOUT +b"},
 		"first step replies":       {"reply a", "", "early", "+a"},
 		"later step replies":       {"a reply b", "+b=reject", "early", "+a -a"},
@@ -56,7 +55,7 @@ func TestSagaEndsByItself(t *testing.T) {
 		"last step deletes":        {"a delete", "", "done", "+a"},
 		"removed field":            {"a sleep b", "command=outdated", "done", "+a +b"},
 		"large saga":               {"a^,a^,a^", "", "done", "+a +a +a"},
-		"too large a saga":         {strings.Repeat("a^,", saga.MaxBytes/entityext.MaxMessage) + "a^", "", "TOO_LARGE", ""},
+		"too large a saga":         {strings.Repeat("a^,", saga.MaxBytes/model.MaxMessage) + "a^", "", "TOO_LARGE", ""},
 		"no undo":                  {"bare", "", "HANDLER_PANIC", ""},
 		"undeliverable undo":       {"nowhere", "", "HANDLER_PANIC", ""},
 		"irreversible with others": {"a!,b", "", "HANDLER_PANIC", ""},
@@ -87,28 +86,28 @@ func TestSagaNeedsAnOperator(t *testing.T) {
 		reply, outcome, after             string
 	}{
 		"a bug refunds nobody":    {"a code b", "code=panic", "step1 step_failed", "+a", skip, retry, "", "done", " +b"},
-		"bug, cancelled":          {"a code b", "code=panic", "step1 step_failed", "+a", failed, cancel, "", entity.SagaCancelled, " -a"},
+		"bug, cancelled":          {"a code b", "code=panic", "step1 step_failed", "+a", failed, cancel, "", model.SagaCancelled, " -a"},
 		"undo retried":            {"a $b c", "+c=reject -$b=reject", "step1 undo_rejected", "+a +$b", cancel, retry, "", "NO", " -$b -a"},
-		"undo skipped":            {"a b c", "+c=reject -b=reject", "step1 undo_rejected", "+a +b", failed, skip, "", entity.ReplyAbandoned, " -a"},
+		"undo skipped":            {"a b c", "+c=reject -b=reject", "step1 undo_rejected", "+a +b", failed, skip, "", model.ReplyAbandoned, " -a"},
 		"undo done by hand":       {"a b c", "+c=reject -b=reject", "step1 undo_rejected", "+a +b", failed, happened, "", "NO", " -a"},
 		"undo handler rejects":    {"$b c", "+c=reject refund=reject", "start undo_rejected", "+$b", failed, retry, "", "NO", " -$b"},
-		"undo handler panics":     {"a $b c", "+c=reject refund=panic", "refund step_failed", "+a +$b", failed, skip, "", entity.ReplyAbandoned, " -a"},
+		"undo handler panics":     {"a $b c", "+c=reject refund=panic", "refund step_failed", "+a +$b", failed, skip, "", model.ReplyAbandoned, " -a"},
 		"refused too late":        {"a! b", "+b=reject", "step1 refused_after_irreversible", "+a", cancel, retry, "", "done", " +b"},
 		"rejects too late":        {"a! code b", "code=reject", "step1 refused_after_irreversible", "+a", skip, retry, "", "done", " +b"},
-		"abandoned":               {"a! b", "+b=reject", "step1 refused_after_irreversible", "+a", cancel, nodev1.ChangeSagaRequest_ABANDON, "", entity.ReplyAbandoned, ""},
-		"fallback, happened":      {"a b", "+b=fallback", "step1 unknown_outcome", "+a +b", happened, happened, "{}", entity.SagaDeadline, " -b -a"},
-		"reply at the deadline":   {"a b", "+b=overdue", "step1 unknown_outcome", "+a +b", retry, happened, "{}", entity.SagaDeadline, " -b -a"},
-		"fallback, failed":        {"a b", "+b=fallback", "step1 unknown_outcome", "+a +b", retry, failed, "", entity.SagaDeadline, " -a"},
-		"undo panics at deadline": {"$a sleep sleep", "refund=panic", "refund step_failed", "+$a", failed, retry, "", entity.SagaDeadline, " -$a"},
-		"no reply for the undo":   {"$a", "+$a=empty", "start unreadable_reply", "+$a", retry, happened, `{"text": "id"}`, entity.SagaDeadline, " -id"},
-		"key of an earlier saga":  {"$a $b!", "+$a=replayed", "start unknown_outcome", "+$a", retry, failed, "", entity.SagaDeadline, ""},
-		"unreadable":              {"$a", "+$a=garbled", "start unreadable_reply", "+$a", failed, happened, `{"text": "id"}`, entity.SagaDeadline, " -id"},
+		"abandoned":               {"a! b", "+b=reject", "step1 refused_after_irreversible", "+a", cancel, nodev1.ChangeSagaRequest_ABANDON, "", model.ReplyAbandoned, ""},
+		"fallback, happened":      {"a b", "+b=fallback", "step1 unknown_outcome", "+a +b", happened, happened, "{}", model.SagaDeadline, " -b -a"},
+		"reply at the deadline":   {"a b", "+b=overdue", "step1 unknown_outcome", "+a +b", retry, happened, "{}", model.SagaDeadline, " -b -a"},
+		"fallback, failed":        {"a b", "+b=fallback", "step1 unknown_outcome", "+a +b", retry, failed, "", model.SagaDeadline, " -a"},
+		"undo panics at deadline": {"$a sleep sleep", "refund=panic", "refund step_failed", "+$a", failed, retry, "", model.SagaDeadline, " -$a"},
+		"no reply for the undo":   {"$a", "+$a=empty", "start unreadable_reply", "+$a", retry, happened, `{"text": "id"}`, model.SagaDeadline, " -id"},
+		"key of an earlier saga":  {"$a $b!", "+$a=replayed", "start unknown_outcome", "+$a", retry, failed, "", model.SagaDeadline, ""},
+		"unreadable":              {"$a", "+$a=garbled", "start unreadable_reply", "+$a", failed, happened, `{"text": "id"}`, model.SagaDeadline, " -id"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withSagas(t, func(w *sagaWorld) {
 				w.start(c.script, c.behaviors)
 				w.pass(flowDeadline)
-				wantReason(w.t, w.operate(c.refused, ""), entity.Invalid)
+				wantReason(w.t, w.operate(c.refused, ""), model.Invalid)
 				w.want(c.script, stillOpen, c.before)
 				w.wantStatus("stuck " + c.status)
 				w.behave(strings.ReplaceAll(c.behaviors, "=", "=not-"))
@@ -133,19 +132,19 @@ func TestSagaLeavesNothingAfterTheWindow(t *testing.T) {
 
 func TestSagaSignals(t *testing.T) {
 	withSagas(t, func(w *sagaWorld) {
-		w.control("signal", entity.SagaNotRunning)
+		w.control("signal", model.SagaNotRunning)
 		w.start("a wait b#x", "")
 		w.wantStatus("waiting signalled2")
 		w.start("c wait d#y", "+c=wait")
 		for range saga.MaxSignals {
 			w.control("signal#y", "")
 		}
-		w.control("signal#y", string(entity.NotYet))
+		w.control("signal#y", string(model.NotYet))
 		w.control("signal#x", "")
 		w.behave("+c=")
 		w.pass(20 * time.Second)
 		w.want("c wait d#y", "done", "+a +b +c +d")
-		w.control("signal#x", entity.SagaNotRunning)
+		w.control("signal#x", model.SagaNotRunning)
 	})
 }
 
@@ -154,18 +153,18 @@ func TestLateSignalBlocksNoUndo(t *testing.T) {
 	withSagas(t, func(w *sagaWorld) {
 		w.start("a b wait", "+a=signals -b=late")
 		w.pass(2 * flowDeadline)
-		w.want("a b wait", entity.WaitTimeout, "+a +b -b -a")
+		w.want("a b wait", model.WaitTimeout, "+a +b -b -a")
 	})
 }
 
 func TestSagaAfterAForcedRecovery(t *testing.T) {
 	withSagas(t, func(w *sagaWorld) {
 		w.start("a b", "+b=late")
-		wantReason(w.t, w.operate(nodev1.ChangeSagaRequest_SETTLE_HAPPENED, "{}"), entity.Invalid)
+		wantReason(w.t, w.operate(nodev1.ChangeSagaRequest_SETTLE_HAPPENED, "{}"), model.Invalid)
 		w.restoreAs(&nodev1.Restore{Epoch: 2, RestoredAt: time.Now().UnixNano()})
 		noError(w.t, w.operate(nodev1.ChangeSagaRequest_SETTLE_HAPPENED, "{}"))
 		noError(w.t, w.operate(nodev1.ChangeSagaRequest_UNDO, ""))
-		w.want("a b", entity.SagaCancelled, "+a +b -b -a")
+		w.want("a b", model.SagaCancelled, "+a +b -b -a")
 	})
 }
 
@@ -173,7 +172,7 @@ func TestLaneContinuesOnceAnUnwantedCallHasStopped(t *testing.T) {
 	withSagas(t, func(w *sagaWorld) {
 		w.start("$a.", "+$a=stops")
 		w.control("cancel", "")
-		w.want("$a.", entity.SagaCancelled, "")
+		w.want("$a.", model.SagaCancelled, "")
 		w.start("$a. b", "+$a=")
 		w.want("$a. b", "done", "+$a +b")
 	})
@@ -181,18 +180,18 @@ func TestLaneContinuesOnceAnUnwantedCallHasStopped(t *testing.T) {
 
 func TestSagaCancel(t *testing.T) {
 	withSagas(t, func(w *sagaWorld) {
-		w.control("cancel", entity.SagaNotRunning)
+		w.control("cancel", model.SagaNotRunning)
 		w.start("a $b c", "+$b=late")
 		w.control("cancel", "")
-		w.control("signal", entity.SagaNotRunning)
+		w.control("signal", model.SagaNotRunning)
 		w.want("a $b c", stillOpen, "+a")
 		w.pass(flowDeadline)
-		w.want("a $b c", entity.SagaCancelled, "+a +$b -$b -a")
+		w.want("a $b c", model.SagaCancelled, "+a +$b -$b -a")
 
 		w.start("$b! wait", "")
 		w.control("cancel", "")
 		w.pass(flowDeadline + 5*time.Second)
-		w.control("cancel", entity.SagaIrreversible)
+		w.control("cancel", model.SagaIrreversible)
 		w.control("signal", "")
 		w.want("$b! wait", "done", "+a +$b -$b -a +$b")
 	})
@@ -228,21 +227,21 @@ func TestRepeatedRequestDoesNotExpire(t *testing.T) {
 func TestOpenSagaIsProtected(t *testing.T) {
 	withSagas(t, func(w *sagaWorld) {
 		w.start("a wait", "")
-		w.control("delete", entity.SagaOpen)
+		w.control("delete", model.SagaOpen)
 		w.control("complete", "")
-		wantReason(w.t, w.rt.Delete(w.t.Context(), 0, theFlow), entity.Invalid)
+		wantReason(w.t, w.rt.Delete(w.t.Context(), 0, theFlow), model.Invalid)
 		timer, name := w.sagas()[0], protoref.Of(theFlow)
 		id := timer.GetSaga().GetId()
 		wantReason(w.t, w.rt.ChangeTimer(w.t.Context(), 0, &nodev1.ChangeTimerRequest{
 			Entity: name, Name: record.OpenSagaPrefix + id, Set: timer.GetSet(), Action: nodev1.ChangeTimerRequest_CANCEL,
-		}), entity.Invalid)
+		}), model.Invalid)
 		cancel := &nodev1.ChangeSagaRequest{Entity: name, Saga: id, Action: nodev1.ChangeSagaRequest_CANCEL, Revision: timer.GetSet() - 1}
-		wantReason(w.t, w.rt.ChangeSaga(w.t.Context(), 0, cancel), entity.Invalid)
+		wantReason(w.t, w.rt.ChangeSaga(w.t.Context(), 0, cancel), model.Invalid)
 		cancel.Revision, cancel.DryRun = timer.GetSet(), true
 		noError(w.t, w.rt.ChangeSaga(w.t.Context(), 0, cancel))
 		w.start("b delete", "")
 		w.pass(flowDeadline)
-		w.want("a wait", entity.WaitTimeout, "+a +b -a")
+		w.want("a wait", model.WaitTimeout, "+a +b -a")
 		w.want("b delete", "done", "+a +b -a")
 		w.wantValue(theFlow, -4)
 	})
@@ -257,7 +256,7 @@ func TestUncommittedSagaIsProtected(t *testing.T) {
 		deleted := w.later(submitted{ref: theFlow, key: "delete", command: &text{Value: "delete"}})
 		w.held(0, 2)
 		w.leaderships[0].release()
-		if r := <-deleted; rejectedFor(r.answer) != entity.SagaOpen {
+		if r := <-deleted; rejectedFor(r.answer) != model.SagaOpen {
 			w.t.Errorf("the entity was deleted with an open saga: %v", r)
 		}
 		wantExecuted(w.t, began)
@@ -273,12 +272,12 @@ func TestSkipLeavesNoSagaWithoutAnswer(t *testing.T) {
 			return deliver()
 		})
 		w.start("a b", "+b=panic")
-		wantReason(w.t, w.skipFirst(ref("depot", "a"), theFlow), entity.Invalid)
+		wantReason(w.t, w.skipFirst(ref("depot", "a"), theFlow), model.Invalid)
 		w.transport.set(nil)
 		w.pass(10 * time.Second)
 		w.wantStatus("stuck step1 lane_parked")
 		noError(w.t, w.skipFirst(theFlow, ref("depot", "b")))
-		w.want("a b", entity.RequestSkipped, "+a -a")
+		w.want("a b", model.RequestSkipped, "+a -a")
 	})
 }
 
@@ -288,7 +287,7 @@ func TestSagaWaitsForAnUnknownCall(t *testing.T) {
 		w.start("a $b", "+$b=lost")
 		w.pass(flowDeadline)
 		w.wantStatus("stuck step1 unknown_outcome")
-		wantReason(w.t, w.skipFirst(theFlow, out), entity.Invalid)
+		wantReason(w.t, w.skipFirst(theFlow, out), model.Invalid)
 		w.want("a $b", stillOpen, "+a +$b")
 
 		rec, err := w.stores[0].Entity(out)
@@ -299,12 +298,12 @@ func TestSagaWaitsForAnUnknownCall(t *testing.T) {
 		noError(w.t, err)
 		verdict := &nodev1.SettleCallRequest{Entity: protoref.Of(out), EventId: ledger.GetPending()[0].GetEventId(), Attempts: 1, Verdict: sinkv1.Call_TAKEN}
 		_, err = w.rt.SettleCall(w.t.Context(), 0, verdict)
-		wantReason(w.t, err, entity.Invalid)
+		wantReason(w.t, err, model.Invalid)
 		verdict.Event, verdict.Reply = rows[0], []byte(`{"text": "id"}`)
 		_, err = w.rt.SettleCall(w.t.Context(), 0, verdict)
 		noError(w.t, err)
 		w.replay(theFlow, out)
-		w.want("a $b", entity.SagaDeadline, "+a +$b -id -a")
+		w.want("a $b", model.SagaDeadline, "+a +$b -id -a")
 	})
 }
 
@@ -335,13 +334,13 @@ func TestRestoredSagaIsHeld(t *testing.T) {
 	t.Parallel()
 	for action, want := range map[nodev1.ChangeSagaRequest_Action][2]string{
 		nodev1.ChangeSagaRequest_CONTINUE: {"done", "+a +b +c"},
-		nodev1.ChangeSagaRequest_UNDO:     {entity.SagaCancelled, "+a -a"},
+		nodev1.ChangeSagaRequest_UNDO:     {model.SagaCancelled, "+a -a"},
 	} {
 		t.Run(action.String(), func(t *testing.T) {
 			withSagas(t, func(w *sagaWorld) {
 				const script = "a sleep b c"
 				w.start(script, "")
-				wantReason(w.t, w.operate(action, ""), entity.Invalid)
+				wantReason(w.t, w.operate(action, ""), model.Invalid)
 				w.transport.cut()
 				w.pass(40 * time.Second)
 				w.restore()
@@ -349,8 +348,8 @@ func TestRestoredSagaIsHeld(t *testing.T) {
 				w.transport.set(nil) // the request to b expires, although the old cluster may have executed it
 				w.want(script, stillOpen, "+a")
 				w.wantStatus("held slept2")
-				w.control("cancel", string(entity.NotYet))
-				wantReason(w.t, w.operate(nodev1.ChangeSagaRequest_CANCEL, ""), entity.Invalid)
+				w.control("cancel", string(model.NotYet))
+				wantReason(w.t, w.operate(nodev1.ChangeSagaRequest_CANCEL, ""), model.Invalid)
 				noError(w.t, w.operate(action, ""))
 				w.want(script, want[0], want[1])
 			})
@@ -378,7 +377,7 @@ func TestSagaFromAClockThatWasAhead(t *testing.T) {
 			Entity: protoref.Of(theFlow), Name: record.OpenSagaPrefix + timer.GetSaga().GetId(), Set: timer.GetSet(), Action: nodev1.ChangeTimerRequest_RESET,
 		}))
 		w.pass(flowDeadline)
-		w.want("a wait", entity.WaitTimeout, "+a -a")
+		w.want("a wait", model.WaitTimeout, "+a -a")
 	})
 }
 
@@ -443,7 +442,7 @@ func TestEndlessSagaIsParked(t *testing.T) {
 		w.start("loop", "")
 		w.wantStatus("stuck step0 step_failed")
 		noError(w.t, w.operate(nodev1.ChangeSagaRequest_CANCEL, ""))
-		w.want("loop", entity.SagaCancelled, strings.Repeat("+$a ", saga.MaxSteps)+strings.Repeat(" -$a", saga.MaxSteps)[1:])
+		w.want("loop", model.SagaCancelled, strings.Repeat("+$a ", saga.MaxSteps)+strings.Repeat(" -$a", saga.MaxSteps)[1:])
 	})
 }
 
@@ -452,7 +451,7 @@ func TestOpenSagasAreLimited(t *testing.T) {
 		for i := range saga.MaxOpen {
 			w.outcome(fmt.Sprint("reply wait#", i))
 		}
-		w.want("a", string(entity.Overloaded), "")
+		w.want("a", string(model.Overloaded), "")
 		w.control("cancel#7", "")
 		w.start("a", "")
 		w.want("a", "done", "+a")
@@ -492,7 +491,7 @@ func TestPlainRequestThatAnOperatorEndsIsAnswered(t *testing.T) {
 		w.control("cancelled", "")
 		w.pass(time.Second / 2)
 		cancel := &nodev1.ChangeTimerRequest{Entity: protoref.Of(theFlow), Action: nodev1.ChangeTimerRequest_CANCEL}
-		noError(w.t, w.stores[0].TimersAfter(theFlow, "", 1, func(_ string, _ entity.Ref, name string, t *recordv1.Timer) {
+		noError(w.t, w.stores[0].TimersAfter(theFlow, "", 1, func(_ string, _ model.Ref, name string, t *recordv1.Timer) {
 			cancel.Name, cancel.Set = name, t.GetSet()
 		}))
 		w.behave("cancelled=")
@@ -516,7 +515,7 @@ func TestRequestToAnEntityIgnoresItsKey(t *testing.T) {
 // Each event is ahead of the answer that the saga waits for, so waiting would never end.
 func TestEventThatASagaRefusesParksItsLane(t *testing.T) {
 	t.Parallel()
-	for behavior, reason := range map[string]string{"floods": "already keeps 16 signals", "deletes": entity.SagaOpen} {
+	for behavior, reason := range map[string]string{"floods": "already keeps 16 signals", "deletes": model.SagaOpen} {
 		t.Run(behavior, func(t *testing.T) {
 			withSagas(t, func(w *sagaWorld) {
 				depot := ref("depot", "a")
@@ -554,9 +553,9 @@ func TestSkipAfterAForcedRecoveryIsUnknown(t *testing.T) {
 func TestSagaAtAMissingStepIsParked(t *testing.T) {
 	withSagas(t, func(w *sagaWorld) {
 		w.start("a sleep b", "")
-		kinds := entityext.Of(w.cfg.Registry)
+		kinds := w.cfg.Registry
 		deployed := kinds.Load()
-		kinds.Store(&entityext.Snapshot[*entity.Definition]{})
+		kinds.Store(&model.Snapshot{})
 		w.pass(3 * flowDeadline)
 		w.wantStatus("stuck slept2 step_failed")
 		kinds.Store(deployed)

@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -20,7 +20,7 @@ func TestSagaAsksQueries(t *testing.T) {
 		"alone":              {"^a b", "", "done", "^a +b"},
 		"refused":            {"b ^a", "^a=reject", "INVALID", "+b -b"},
 		"beside a request":   {"^a,$b?", "+$b=slowly-rejects results=note", "done", `^a $b:REQUEST_DECLINED1 seen a|REQUEST_DECLINED {"text": "$b"}`},
-		"fails till the end": {"b ^a", "^a=panic", entity.SagaDeadline, "+b -b"},
+		"fails till the end": {"b ^a", "^a=panic", model.SagaDeadline, "+b -b"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withSagas(t, func(w *sagaWorld) {

@@ -9,15 +9,14 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/apps/saga"
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 // largestTold returns a message of exactly the largest size that a saga can have.
 func largestTold() *told {
-	m := &told{Text: strings.Repeat("x", entityext.MaxMessage)}
-	m.Text = m.GetText()[proto.Size(m)-entityext.MaxMessage:]
+	m := &told{Text: strings.Repeat("x", model.MaxMessage)}
+	m.Text = m.GetText()[proto.Size(m)-model.MaxMessage:]
 	return m
 }
 
@@ -32,10 +31,10 @@ func TestSagaWithLargeReplies(t *testing.T) {
 		"entity":           {"a b", "+a=fills", "done", 2, ""},
 		"query":            {"^a b", "^a=fills", "done", 2, ""},
 		"sink":             {"$a b", "+$a=fills", "done", 2, ""},
-		"sink, too large":  {"$a b", "+$a=overflows", stillOpen, 1, fmt.Sprint(2*entityext.MaxMessage, " bytes, and the limit is ", entityext.MaxMessage)},
+		"sink, too large":  {"$a b", "+$a=overflows", stillOpen, 1, fmt.Sprint(2*model.MaxMessage, " bytes, and the limit is ", model.MaxMessage)},
 		"join of entities": {eight("a."), "+a=fills", stillOpen, 8, fmt.Sprint("the limit is ", saga.MaxStored)},
 		"join of sinks":    {eight("$a."), "+$a=fills", stillOpen, 8, fmt.Sprint("the limit is ", saga.MaxStored)},
-		"join of queries":  {eight("^a"), "^a=fills", string(entity.TooLarge), 8, fmt.Sprint("the limit is ", saga.MaxStored)},
+		"join of queries":  {eight("^a"), "^a=fills", string(model.TooLarge), 8, fmt.Sprint("the limit is ", saga.MaxStored)},
 		"loop":             {"poll", "+$p=fills", "done", 10, ""},
 		"irreversible":     {"b! $a $a $a $a", "+$a=fills", "done", 5, ""},
 	} {
@@ -65,7 +64,7 @@ func TestOperatorReplacesAReplyThatIsTooLarge(t *testing.T) {
 	withSagas(t, func(w *sagaWorld) {
 		w.start("$a b", "+$a=overflows")
 		w.wantStatus("stuck start unreadable_reply")
-		wantReason(w.t, w.operate(nodev1.ChangeSagaRequest_RETRY, ""), entity.Invalid)
+		wantReason(w.t, w.operate(nodev1.ChangeSagaRequest_RETRY, ""), model.Invalid)
 		noError(w.t, w.operate(nodev1.ChangeSagaRequest_SETTLE_HAPPENED, `{"text": "$a"}`))
 		w.want("$a b", "done", "+$a +b")
 	})
@@ -74,10 +73,10 @@ func TestOperatorReplacesAReplyThatIsTooLarge(t *testing.T) {
 func TestLargeSignalsLeaveRoomForSteps(t *testing.T) {
 	inSagaWorld(t, true, func(w *sagaWorld) {
 		w.start("sleep wait", "")
-		signal := "signal" + strings.Repeat(" ", entityext.MaxMessage-20)
+		signal := "signal" + strings.Repeat(" ", model.MaxMessage-20)
 		w.control(signal, "")
 		w.control(signal, "")
-		w.control(signal, string(entity.NotYet))
+		w.control(signal, string(model.NotYet))
 		w.pass(40 * time.Second)
 		w.want("sleep wait", "done", "")
 	})

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/apps/saga"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -30,7 +30,7 @@ func withKeyWindow(t *testing.T, test func(w *sagaWorld)) {
 // wantNoneOpen also checks that no lane has anything left.
 func (w *sagaWorld) wantNoneOpen() {
 	w.t.Helper()
-	noError(w.t, w.stores[0].TimersAfter(entity.Ref{}, "", 1000, func(_ string, of entity.Ref, _ string, t *recordv1.Timer) {
+	noError(w.t, w.stores[0].TimersAfter(model.Ref{}, "", 1000, func(_ string, of model.Ref, _ string, t *recordv1.Timer) {
 		if saga.IsOpen(t.GetSaga()) {
 			w.t.Errorf("%v has the open saga %v", of, t.GetSaga())
 		}
@@ -46,7 +46,7 @@ func (w *sagaWorld) wantNoneOpen() {
 
 func (w *sagaWorld) operateChild(action nodev1.ChangeSagaRequest_Action) error {
 	req := &nodev1.ChangeSagaRequest{Entity: protoref.Of(ref("flow", "1c")), Action: action}
-	noError(w.t, w.stores[0].TimersAfter(ref("flow", "1c"), "", 100, func(_ string, _ entity.Ref, _ string, t *recordv1.Timer) {
+	noError(w.t, w.stores[0].TimersAfter(ref("flow", "1c"), "", 100, func(_ string, _ model.Ref, _ string, t *recordv1.Timer) {
 		if saga.IsOpen(t.GetSaga()) {
 			req.Saga = t.GetSaga().GetId()
 		}
@@ -58,21 +58,21 @@ func (w *sagaWorld) operateChild(action nodev1.ChangeSagaRequest_Action) error {
 func TestKeyBelongsToOneSaga(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ first, behaviors, between, second, outcome, effects string }{
-		"undone":                {"$a= b", "+b=reject", "", "$a= c", entity.CallKeyUsed, "+$a -$a"},
-		"undone, and deleted":   {"$a= b", "+b=reject", "delete", "$a=! c", entity.CallKeyUsed, "+$a -$a"},
-		"open together":         {"$a= wait", "", "", "c,$a=", entity.CallKeyUsed, "+$a"},
-		"completed":             {"$a=", "", "", "$a= c", entity.CallKeyUsed, "+$a"},
-		"completed, no undo":    {"$a=", "", "", "$a=! c", entity.CallKeyUsed, "+$a"},
+		"undone":                {"$a= b", "+b=reject", "", "$a= c", model.CallKeyUsed, "+$a -$a"},
+		"undone, and deleted":   {"$a= b", "+b=reject", "delete", "$a=! c", model.CallKeyUsed, "+$a -$a"},
+		"open together":         {"$a= wait", "", "", "c,$a=", model.CallKeyUsed, "+$a"},
+		"completed":             {"$a=", "", "", "$a= c", model.CallKeyUsed, "+$a"},
+		"completed, no undo":    {"$a=", "", "", "$a=! c", model.CallKeyUsed, "+$a"},
 		"neither has an undo":   {"$a=!", "", "", "$a=! c", "done", "+$a +c"},
-		"undone by a parent":    {"&$a=! b", "+b=reject", "", "&$a=! c", entity.CallKeyUsed, "+$a -child"},
+		"undone by a parent":    {"&$a=! b", "+b=reject", "", "&$a=! c", model.CallKeyUsed, "+$a -child"},
 		"harmless, in a child":  {"&$a=. b", "+b=reject", "", "&$a=. c", "done", "+$a -child +c"},
-		"irreversible":          {"$a=!", "", "", "$a= c", entity.CallKeyUsed, "+$a"},
+		"irreversible":          {"$a=!", "", "", "$a= c", model.CallKeyUsed, "+$a"},
 		"recovery":              {"$a=", "", "", "$a=? c", "done", "+$a $a:CALL_KEY_USED +c"},
 		"recovery, and a query": {"$a=", "", "", "$a=,^b? c", "done", "+$a ^b $a:CALL_KEY_USED0 +c"},
 		"declined":              {"$a=", "+$a=reject", "", "$a= c", "done", "+$a +c"},
 		"another key":           {"$a= b", "+b=reject", "", "$c= d", "done", "+$a -$a +$c +d"},
-		"derived":               {"$a b", "+b=reject", "window", "$a b", entity.CallKeyUsed, "+$a -$a"},
-		"derived, of completed": {"$a", "", "window", "$a", entity.CallKeyUsed, "+$a"},
+		"derived":               {"$a b", "+b=reject", "window", "$a b", model.CallKeyUsed, "+$a -$a"},
+		"derived, of completed": {"$a", "", "window", "$a", model.CallKeyUsed, "+$a"},
 		"forgotten":             {"$a= b", "+b=reject", "key window", "$a= c", "done", "+$a -$a +$a +c"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -104,7 +104,7 @@ func TestSagaThatIsRefusedAtOnceAnswersItsCaller(t *testing.T) {
 		w.define(`{"tenants": ["t"], "vendor": {"remembers": true}}`)
 		w.start("$a= b", "+b=reject")
 		w.start("$a=", "")
-		w.want("$a=", entity.CallKeyUsed, "+$a -$a")
+		w.want("$a=", model.CallKeyUsed, "+$a -$a")
 		w.wantNoneOpen()
 	}, "handlers=none vendor=remembers")
 }
@@ -125,7 +125,7 @@ func TestStoppedSagaWaitsOnlyForWhatItNeeds(t *testing.T) {
 				w.start(c.script, c.behaviors)
 				w.pass(20 * time.Second)
 				w.control("cancel", "")
-				w.want(c.script, entity.SagaCancelled, c.effects)
+				w.want(c.script, model.SagaCancelled, c.effects)
 				w.wantNoneOpen()
 			})
 		})
@@ -139,7 +139,7 @@ func TestCallThatWaitsForASlotIsWithdrawn(t *testing.T) {
 		w.outcome("$b!")
 		w.pass(time.Second)
 		w.control("cancel", "")
-		if got := w.outcome("$b!"); got != entity.SagaCancelled {
+		if got := w.outcome("$b!"); got != model.SagaCancelled {
 			w.t.Errorf("the saga is %s", got)
 		}
 	})
@@ -152,7 +152,7 @@ func TestCallInDoubtIsNotWithdrawn(t *testing.T) {
 		w.want("a $b", stillOpen, "+a")
 		w.behave("+$b=")
 		w.pass(flowDeadline)
-		w.want("a $b", entity.SagaCancelled, "+a +$b -$b -a")
+		w.want("a $b", model.SagaCancelled, "+a +$b -$b -a")
 	})
 }
 
@@ -174,9 +174,9 @@ func TestUnansweredRequests(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ script, behaviors, outcome, effects string }{
 		"timeout alone waits":    {"$b.~? c", "+$b=fails", stillOpen, ""},
-		"given up":               {"a $b.~*", "+$b=fails", entity.RequestUnanswered, "+a -a"},
+		"given up":               {"a $b.~*", "+$b=fails", model.RequestUnanswered, "+a -a"},
 		"given up, and recovers": {"$b.~*? c", "+$b=fails", "done", "$b:REQUEST_UNANSWERED +c"},
-		"unknown, undone anyway": {"a $b%? c", "+$b=parks", entity.RequestUnanswered, "+a -$b -a"},
+		"unknown, undone anyway": {"a $b%? c", "+$b=parks", model.RequestUnanswered, "+a -$b -a"},
 		"give up with an undo":   {"$b~*", "", "HANDLER_PANIC", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -192,12 +192,12 @@ func TestUnansweredRequests(t *testing.T) {
 func TestChildrenBelongToTheirParent(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ script, behaviors, control, outcome, effects string }{
-		"cancelled":            {"a &b/wait/$c!", "", "cancel", entity.SagaCancelled, "+a +b -b -a"},
-		"grandchild":           {"a &b/&c|wait", "", "cancel", entity.SagaCancelled, "+a +b +c -c -b -a"},
-		"harmless child":       {"@b/sleep/$c!", "", "cancel", entity.SagaCancelled, "+b -b"},
-		"deadline":             {"sleep &extend/b/sleep/$c!", "", "", entity.SagaDeadline, "+b -b"},
-		"sibling":              {"&b/sleep/$c!,$d", "+$d=slowly-rejects", "", entity.RequestDeclined, "+b -b"},
-		"past an irreversible": {"&$b!/sleep/c", "", "cancel", entity.SagaCancelled, "+$b +c -child"},
+		"cancelled":            {"a &b/wait/$c!", "", "cancel", model.SagaCancelled, "+a +b -b -a"},
+		"grandchild":           {"a &b/&c|wait", "", "cancel", model.SagaCancelled, "+a +b +c -c -b -a"},
+		"harmless child":       {"@b/sleep/$c!", "", "cancel", model.SagaCancelled, "+b -b"},
+		"deadline":             {"sleep &extend/b/sleep/$c!", "", "", model.SagaDeadline, "+b -b"},
+		"sibling":              {"&b/sleep/$c!,$d", "+$d=slowly-rejects", "", model.RequestDeclined, "+b -b"},
+		"past an irreversible": {"&$b!/sleep/c", "", "cancel", model.SagaCancelled, "+$b +c -child"},
 		"own undos":            {"a :b/$c d", "+d=reject", "", "NO", "+a +b +$c -$c -b -a"},
 		"own undos, nested":    {":b/:c|$d e", "+e=reject", "", "NO", "+b +c +$d -$d -c -b"},
 		"own undos, completed": {":b/:c d", "", "", "done", "+b +c +d"},
@@ -239,7 +239,7 @@ func TestParentOfAChildThatHasShippedGoesForward(t *testing.T) {
 					return
 				}
 				w.wantStatus(c.status)
-				w.control("cancel", entity.SagaIrreversible)
+				w.control("cancel", model.SagaIrreversible)
 			})
 		})
 	}
@@ -271,7 +271,7 @@ func dropChildReports(r *recordv1.Record) (err error) {
 func TestParentAsksTheChildrenThatHaveNotReported(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ script, outcome, effects string }{
-		"reversible":    {"a ::b wait?", entity.SagaCancelled, "+a +b -b -a"},
+		"reversible":    {"a ::b wait?", model.SagaCancelled, "+a +b -b -a"},
 		"child":         {"a :b! wait?", "done", "+a +b :WAIT_TIMEOUT"},
 		"grandchild":    {"a ::b! wait?", "done", "+a +b :WAIT_TIMEOUT"},
 		"earlier child": {":b! :c wait?", "done", "+b +c :WAIT_TIMEOUT"},
@@ -336,7 +336,7 @@ func TestClaimDoesNotDelayExpiry(t *testing.T) {
 				}
 				if idle < vendorKeyWindow {
 					w.start("$a= c", "")
-					w.want("$a= c", entity.CallKeyUsed, "+$a")
+					w.want("$a= c", model.CallKeyUsed, "+$a")
 				}
 			}, "vendor=remembers idle="+idle.String())
 		})
@@ -346,10 +346,10 @@ func TestClaimDoesNotDelayExpiry(t *testing.T) {
 func TestSkippedUndoOfAChildAbandonsItsParent(t *testing.T) {
 	withSagas(t, func(w *sagaWorld) {
 		w.start("a :b wait", "-b=reject")
-		wantReason(w.t, w.operateChild(nodev1.ChangeSagaRequest_CANCEL), entity.Invalid)
+		wantReason(w.t, w.operateChild(nodev1.ChangeSagaRequest_CANCEL), model.Invalid)
 		w.control("cancel", "")
 		noError(w.t, w.operateChild(nodev1.ChangeSagaRequest_SKIP))
-		w.want("a :b wait", entity.ReplyAbandoned, "+a +b -a")
+		w.want("a :b wait", model.ReplyAbandoned, "+a +b -a")
 	})
 }
 
@@ -365,11 +365,11 @@ func TestRestoreIsJudgedByTree(t *testing.T) {
 		outcome, effects string
 	}{
 		"continued":            {"&:b|sleep/c d", proceed, 0, "done", "+b +c +d"},
-		"own undos":            {":$b/:$c|wait", undo, 0, entity.SagaCancelled, "+$b +$c -$c -$b"},
-		"own undos, finished":  {":$b wait", undo, 0, entity.SagaCancelled, "+$b -$b"},
-		"no undo":              {"@$b/wait", undo, 0, entity.SagaCancelled, "+$b -$b"},
-		"refunded by a parent": {"&a/$b/wait", undo, happened, entity.SagaCancelled, "+a +$b -a"},
-		"not refunded":         {"&a/$b/wait", undo, failed, entity.SagaCancelled, "+a +$b -$b -a"},
+		"own undos":            {":$b/:$c|wait", undo, 0, model.SagaCancelled, "+$b +$c -$c -$b"},
+		"own undos, finished":  {":$b wait", undo, 0, model.SagaCancelled, "+$b -$b"},
+		"no undo":              {"@$b/wait", undo, 0, model.SagaCancelled, "+$b -$b"},
+		"refunded by a parent": {"&a/$b/wait", undo, happened, model.SagaCancelled, "+a +$b -a"},
+		"not refunded":         {"&a/$b/wait", undo, failed, model.SagaCancelled, "+a +$b -$b -a"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withSagas(t, func(w *sagaWorld) {
@@ -413,7 +413,7 @@ func TestDoubtTravelsWithAnUndo(t *testing.T) {
 				called := slices.Contains(w.effects, "-$b")
 				w.mu.Unlock()
 				parked := w.lane(ref("depot", "b"), ref("out", "b")).GetParkCode() == recordv1.Park_UNKNOWN_EFFECT
-				if called == c.doubted || parked != c.doubted || w.outcome(c.script) != entity.SagaCancelled {
+				if called == c.doubted || parked != c.doubted || w.outcome(c.script) != model.SagaCancelled {
 					w.t.Errorf("called: %v, parked: %v, sagas: %v", called, parked, w.sagas())
 				}
 			})
@@ -488,7 +488,7 @@ func TestApplicationLearnsOfEffectsThatRemain(t *testing.T) {
 			withSagas(t, func(w *sagaWorld) {
 				w.start("a b c", "+c=reject -b=reject abandoned=note")
 				noError(w.t, w.operate(action, ""))
-				w.want("a b c", entity.ReplyAbandoned, want)
+				w.want("a b c", model.ReplyAbandoned, want)
 			})
 		})
 	}
@@ -501,7 +501,7 @@ func TestBrokenHandlerCannotPreventAbandoning(t *testing.T) {
 		w.pass(flowDeadline)
 		w.wantStatus("stuck abandoned step_failed")
 		noError(w.t, w.operate(nodev1.ChangeSagaRequest_ABANDON, ""))
-		w.want("a wait", entity.ReplyAbandoned, "+a")
+		w.want("a wait", model.ReplyAbandoned, "+a")
 	})
 }
 

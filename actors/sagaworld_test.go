@@ -20,9 +20,9 @@ import (
 	"writ/actors/apps/saga"
 	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/base/entityext"
 	"writ/base/format"
 	"writ/base/metastate"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/base/workerproto"
 	"writ/connectors"
@@ -101,7 +101,7 @@ func inSagaWorld(t *testing.T, direct bool, test func(w *sagaWorld), settings ..
 			})
 			t.Cleanup(w.sinks.Close)
 			c.Sinks, c.SendTimeout, c.ClockLag, c.Retry.Most = w.sinks, time.Hour, w.lag, time.Second
-			entityext.Of(c.Registry).History, entityext.Of(c.Registry).CatchUp = removals{}, func() error { return nil }
+			c.Registry.History, c.Registry.CatchUp = removals{}, func() error { return nil }
 			c.UpgradePatience, c.DirectCalls = flowDeadline, direct
 			c.HoldBack = func(lane *nodev1.DeliverRequest) error {
 				if lane.GetRows()[0].GetDestination().GetKind() == w.behavior("paused") {
@@ -190,7 +190,7 @@ func (w *sagaWorld) depots() entity.Definer {
 			return nil, err
 		}
 		if w.behavior(what) == "large" {
-			return &told{Text: strings.Repeat("x", entityext.MaxMessage)}, nil
+			return &told{Text: strings.Repeat("x", model.MaxMessage)}, nil
 		}
 		w.note(&w.effects, what)
 		switch w.behavior(what) {
@@ -274,7 +274,7 @@ func (w *sagaWorld) flows() entity.Definer {
 	})
 	for i := range f.at {
 		run := func(c *entity.Context, s *num) (*entity.Next, error) {
-			entityext.Of(c).Registry = nil // as in a worker
+			(*model.Run)(c).Env().Registry = nil // as in a worker
 			return w.step(f, c, s, f.Command(c), i)
 		}
 		f.at[i] = flowSteps{
@@ -455,7 +455,7 @@ func (f *flowSaga) request(c *entity.Context, what string) entity.Request[*told]
 	case has("%"):
 		return r.UndoAnyway(f.vendor.Request(name[:2], &told{Text: "-" + name}))
 	case has("^"):
-		return r.Undo(useDepot.Request(name[:1], &told{Text: strings.Repeat("x", entityext.MaxMessage-8)}))
+		return r.Undo(useDepot.Request(name[:1], &told{Text: strings.Repeat("x", model.MaxMessage-8)}))
 	case name[0] == '$':
 		return r.UndoWith(f.refund)
 	}
@@ -499,7 +499,7 @@ func (v sagaVendor) Send(ctx context.Context, events []connectors.Event) []conne
 	case "replayed":
 		result.Answer.Replayed = true
 	case "fills", "overflows":
-		size := map[string]int{"fills": entityext.MaxMessage, "overflows": 2 * entityext.MaxMessage}[w.behavior(what)]
+		size := map[string]int{"fills": model.MaxMessage, "overflows": 2 * model.MaxMessage}[w.behavior(what)]
 		result.Answer.Body = fmt.Appendf(nil, `{"text":%q}`, strings.Repeat("x", size-len(`{"text":""}`)))
 	case "stops":
 		select {

@@ -12,12 +12,12 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
-	"writ/actors/entity"
 	"writ/actors/internal/activation"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/purge"
 	"writ/actors/internal/relay"
 	"writ/actors/internal/timerqueue"
+	"writ/base/model"
 )
 
 // shardActor is the permanent actor of one hosted shard. It is the only actor that knows which entities are
@@ -29,7 +29,7 @@ type shardActor struct {
 	// epoch and term are those of the newest leadership so far.
 	epoch, term uint64
 	// entries holds the entities that are active or stopping in this term.
-	entries map[entity.Ref]*entry
+	entries map[model.Ref]*entry
 	// children holds every activation that has not terminated, by the id of its PID. It includes those of
 	// earlier terms.
 	children map[string]*entry
@@ -55,7 +55,7 @@ type shardActor struct {
 
 // entry is the shard actor's record of one activation.
 type entry struct {
-	ref   entity.Ref
+	ref   model.Ref
 	pid   *actor.PID
 	owner *shardActor
 	// calls and events count the entity's calls and event deliveries that are in progress. Whichever
@@ -97,7 +97,7 @@ const (
 
 func newShardActor(rt *Runtime, s *shard) *shardActor {
 	return &shardActor{
-		rt: rt, shard: s, entries: map[entity.Ref]*entry{}, children: map[string]*entry{},
+		rt: rt, shard: s, entries: map[model.Ref]*entry{}, children: map[string]*entry{},
 		forSinks: map[*admission.Call]struct{}{}, contended: map[*entry]time.Time{}, now: time.Now(),
 	}
 }
@@ -110,7 +110,7 @@ func (s *shardActor) Receive(c actor.Context) {
 			s.rt.log.Error("a shard actor panicked", s.attr(), slog.Any("panic", p),
 				slog.String("stack", string(debug.Stack())))
 			if call, ok := c.Message().(*admission.Call); ok {
-				call.Refuse(entity.Errorf(entity.OutcomeUnknown,
+				call.Refuse(model.Errorf(model.OutcomeUnknown,
 					"the node failed while accepting the call: retry with the same key"))
 			}
 		}
@@ -174,7 +174,7 @@ func (s *shardActor) leads() bool {
 }
 
 // refusal returns the error for a call that arrives while the shard actor does not lead.
-func (s *shardActor) refusal() *entity.Error {
+func (s *shardActor) refusal() *model.Error {
 	if s.closing {
 		return errClosed()
 	}
@@ -303,7 +303,7 @@ func (s *shardActor) admit(c actor.Context, now time.Time, call *admission.Call)
 		var err error
 		if e, err = s.activate(c, call.Ref); err != nil {
 			s.rt.log.Error("cannot start an activation", s.attr(), slog.Any("error", err))
-			call.Refuse(entity.Errorf(entity.NotExecuted,
+			call.Refuse(model.Errorf(model.NotExecuted,
 				"the entity could not be started: retry with the same key; the log of node %s says why", s.rt.cfg.Node))
 			return nil
 		}
@@ -329,7 +329,7 @@ func (s *shardActor) admit(c actor.Context, now time.Time, call *admission.Call)
 }
 
 // activate starts the activation of an entity.
-func (s *shardActor) activate(c actor.Context, ref entity.Ref) (*entry, error) {
+func (s *shardActor) activate(c actor.Context, ref model.Ref) (*entry, error) {
 	e := &entry{ref: ref, owner: s}
 	e.Memory.Owner = &e.ref
 	s.evictIfNeeded()

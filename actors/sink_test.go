@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"writ/actors"
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -77,7 +77,7 @@ func TestSinkRepeatsAnOpenCallInANewTerm(t *testing.T) {
 	if open := w.ledger().GetPending(); len(open) != 1 || open[0].GetState() != sinkv1.Call_OPEN || !open[0].GetInDoubt() {
 		t.Fatalf("the call has left, and the store has %v", open)
 	}
-	wantReason(t, w.settle(1, sinkv1.Call_TAKEN), entity.Invalid)
+	wantReason(t, w.settle(1, sinkv1.Call_TAKEN), model.Invalid)
 	w.ahead.Store(int64(21 * time.Hour))
 	w.lead(0)
 	w.answered(1)
@@ -109,9 +109,9 @@ func TestSinkParksWhatItCannotRepeat(t *testing.T) {
 				w.wantParked(asker, "UNKNOWN_EFFECT")
 				w.wantRequests(1, 1)
 
-				wantReason(t, w.settle(2, commitResult), entity.Invalid)
+				wantReason(t, w.settle(2, commitResult), model.Invalid)
 				noError(t, errors.Join(w.settle(1, commitResult), w.settle(1, commitResult)))
-				wantReason(t, w.settle(1, sinkv1.Call_REFUSED), entity.Invalid)
+				wantReason(t, w.settle(1, sinkv1.Call_REFUSED), model.Invalid)
 				w.replay(asker)
 				if a := w.answered(2); !a.GetTaken() || a.GetSettled() != (commitResult == sinkv1.Call_TAKEN) {
 					t.Errorf("answer: %v", a)
@@ -247,15 +247,15 @@ func TestSinkSubscribes(t *testing.T) {
 	t.Parallel()
 	w := newSinkWorld(t, `{"webhook": {"url": "URL"},
 		"subscribe": {"asker": ["google.protobuf.Int64Value"], "delayer": ["*"], "teller": ["writ.sink.v1.Request"]}}`, statuses())
-	foreign, delayer := entity.Ref{Tenant: "other", Kind: "asker", ID: "1"}, ref("delayer", "1")
-	for _, from := range []entity.Ref{teller, foreign, delayer} {
+	foreign, delayer := model.Ref{Tenant: "other", Kind: "asker", ID: "1"}, ref("delayer", "1")
+	for _, from := range []model.Ref{teller, foreign, delayer} {
 		w.must(from, "k", &text{Value: "teller/2"})
 	}
 	w.must(asker, "k", &text{Value: "teller/2 out/1 teller/3"})
 	w.drained(asker, outlet, 3)
 	w.drained(delayer, outlet, 1)
 	w.wantRequests(4, 4)
-	if w.lane(teller, outlet) != nil || w.lane(foreign, entity.Ref{Tenant: "other", Kind: "out", ID: "1"}) != nil {
+	if w.lane(teller, outlet) != nil || w.lane(foreign, model.Ref{Tenant: "other", Kind: "out", ID: "1"}) != nil {
 		t.Error("an event of another type or tenant was copied")
 	}
 	if n := w.lane(outlet, asker).GetNumbered(); n != 1 {
@@ -264,7 +264,7 @@ func TestSinkSubscribes(t *testing.T) {
 
 	w.meta.Store(nil) // as after a start: the node may have missed a subscription
 	_, err := w.submit(submitted{ref: asker, key: "later", command: &text{Value: "teller/2"}})
-	wantReason(t, err, entity.NotExecuted)
+	wantReason(t, err, model.NotExecuted)
 }
 
 // No call ends before the ordinary events of the same shard, and the same emitters, are done.

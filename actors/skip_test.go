@@ -3,7 +3,7 @@ package actors_test
 import (
 	"testing"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -13,12 +13,12 @@ import (
 // skipped is a source with rows to x that wait.
 type skipped struct {
 	*world
-	a, x entity.Ref
+	a, x model.Ref
 }
 
 func newSkipped(t *testing.T) *skipped {
 	t.Helper()
-	w := newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("x", hooks{})}})
+	w := newWorld(t, worldConfig{kinds: []model.Definer{emitter("a"), kind("x", hooks{})}})
 	return &skipped{w, ref("a", "1"), ref("x", "1")}
 }
 
@@ -116,7 +116,7 @@ func TestSkipAfterTheCopyCame(t *testing.T) {
 	_, proceed := w.onTheWay("x/1 x/2")
 	w.pause()
 	w.deliver(w.rows()[0])
-	wantReason(t, w.skip(), entity.Invalid)
+	wantReason(t, w.skip(), model.Invalid)
 	close(proceed)
 	w.must(w.change(&recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Resume{Resume: true}}))
 	w.drained(w.a, w.x, 1)
@@ -164,7 +164,7 @@ func TestSkipWithoutItsDestination(t *testing.T) {
 	_, proceed := w.onTheWay("x/1 x/2")
 	w.pause()
 	w.transport.cut()
-	wantReason(t, w.skip(), entity.OutcomeUnknown)
+	wantReason(t, w.skip(), model.OutcomeUnknown)
 	if lane, mark := w.lane(w.a, w.x), w.mark(); lane.GetSkipped() != 0 || mark != nil {
 		t.Errorf("lane %v, mark %v", lane, mark)
 	}
@@ -177,7 +177,7 @@ func TestSkipWithoutItsDestination(t *testing.T) {
 // A destination of a kind that nobody has takes marks, too.
 func TestSkipToAnUnknownKind(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a")}})
+	w := newWorld(t, worldConfig{kinds: []model.Definer{emitter("a")}})
 	s := &skipped{w, ref("a", "1"), ref("x", "1")}
 	w.must(s.a, "k", &text{Value: "x/1 x/1"})
 	parked := func() bool { return w.lane(s.a, s.x).GetStatus() == recordv1.Lane_PARKED }

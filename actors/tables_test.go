@@ -16,6 +16,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
+	"writ/base/model"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -243,7 +244,7 @@ type tableStore struct {
 	reads *atomic.Int64
 }
 
-func (s tableStore) FirstEntry(ref entity.Ref, from, to string) (*entity.Entry, error) {
+func (s tableStore) FirstEntry(ref entity.Ref, from, to string) (*model.Entry, error) {
 	s.reads.Add(1)
 	if strings.HasSuffix(from, "bad") {
 		return nil, errors.New("the disk fails")

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/testing/protocmp"
 
-	"writ/actors/entity"
 	"writ/base/format"
+	"writ/base/model"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
@@ -143,7 +143,7 @@ func TestCommitRefused(t *testing.T) {
 				tt.change(bad, bad.GetCommit())
 				before := contentOf(s.Store)
 				results := s.try(bad)
-				if entity.ReasonOf(results[0]) != entity.NotExecuted || persistence.Refused(results[0]) != tt.want {
+				if model.ReasonOf(results[0]) != model.NotExecuted || persistence.Refused(results[0]) != tt.want {
 					t.Errorf("result %v, want refused %q", results[0], tt.want)
 				}
 				if diff := cmp.Diff(before, contentOf(s.Store)); diff != "" {

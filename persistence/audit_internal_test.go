@@ -9,8 +9,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/base/format"
+	"writ/base/model"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/memtable"
 	recordv1 "writ/proto/writ/record/v1"
@@ -57,8 +57,8 @@ func validStore(tb testing.TB, f uint32) *Store {
 // Every contradiction is found: in what is in memory, and in what is in the file.
 func TestAuditFinds(t *testing.T) {
 	t.Parallel()
-	a, b, x, y := entity.Ref{Tenant: "t", Kind: "k", ID: "a"}, entity.Ref{Tenant: "t", Kind: "k", ID: "b"}, entity.Ref{Tenant: "t", Kind: "k", ID: "x"}, entity.Ref{Tenant: "t", Kind: "k", ID: "y"}
-	eventOf := func(from entity.Ref, n uint64) string {
+	a, b, x, y := model.Ref{Tenant: "t", Kind: "k", ID: "a"}, model.Ref{Tenant: "t", Kind: "k", ID: "b"}, model.Ref{Tenant: "t", Kind: "k", ID: "x"}, model.Ref{Tenant: "t", Kind: "k", ID: "y"}
+	eventOf := func(from model.Ref, n uint64) string {
 		return string(codec.AppendNumber([]byte(codec.LaneKey(from, x)), n))
 	}
 	set := func(b codec.Bucket, key string, value []byte) func(*Store) {

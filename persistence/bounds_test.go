@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"testing"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -64,7 +64,7 @@ func TestListingOfLargeStates(t *testing.T) {
 	for step := (persistence.Step{More: true}); step.More; listed += step.Count {
 		var err error
 		step, err = d.Select(persistence.Selection{Tenant: "acme", Kind: "account"}, step.Last, func(persistence.Selected) bool {
-			d.must(d.command(entity.Ref{Tenant: "acme", Kind: "other", ID: "a"}, ""))
+			d.must(d.command(model.Ref{Tenant: "acme", Kind: "other", ID: "a"}, ""))
 			return true
 		})
 		if err != nil || step.Looked*size > 1200_000 {

@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/shardfile"
 )
@@ -56,7 +56,7 @@ var (
 // Changes calls visit with the current state of the next few entities that have changed after the given
 // position, and advances that position. The given Ref selects one entity, or all entities of a kind if its id
 // is empty.
-func (s *Store) Changes(of entity.Ref, at *ChangePlace, visit Visitor) (step Step, err error) {
+func (s *Store) Changes(of model.Ref, at *ChangePlace, visit Visitor) (step Step, err error) {
 	kind := codec.KindKey(of.Tenant, of.Kind)
 	changed := func(e Selected) bool { return e.Changed < at.Next || visit(e) }
 	listAll := false
@@ -161,7 +161,7 @@ func (st *Step) recentlyChanged(v *shardfile.View, r *recent, kind []byte, at *C
 // ends. Call it once Changes has nothing left to report. AwaitChange also advances the position past changes
 // to entities that the given Ref does not select. Otherwise the position could become older than the changes
 // that are kept in memory, and Changes would have to list all entities.
-func (s *Store) AwaitChange(ctx context.Context, of entity.Ref, at *ChangePlace) {
+func (s *Store) AwaitChange(ctx context.Context, of model.Ref, at *ChangePlace) {
 	key := codec.KindKey(of.Tenant, of.Kind)
 	if of.ID != "" {
 		key = codec.StateKey(of)

@@ -14,8 +14,8 @@ import (
 	"strconv"
 	"testing"
 
-	"writ/actors/entity"
 	"writ/base/format/former"
+	"writ/base/model"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
@@ -176,13 +176,13 @@ func (d *differential) compare(s *persistence.Store, id string) {
 	}
 	first := pinned.First
 	if d.random.IntN(2) == 0 {
-		first = func(from, to string) (*entity.Entry, error) { return s.FirstEntry(ref(id), from, to) }
+		first = func(from, to string) (*model.Entry, error) { return s.FirstEntry(ref(id), from, to) }
 	}
 	from := ""
 	for _, key := range append(slices.Sorted(maps.Keys(doc.table)), "") {
 		e, err := first(from, "l")
 		noError(d.t, err)
-		e = cmp.Or(e, &entity.Entry{})
+		e = cmp.Or(e, &model.Entry{})
 		if e.Key != key || !bytes.Equal(e.Data, doc.table[key]) {
 			d.t.Fatalf("index %d: %s has the entry %q of %d bytes after %q, want %q", d.index, id, e.Key, len(e.Data), from, key)
 		}

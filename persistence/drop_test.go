@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"testing"
 
-	"writ/actors/entity"
 	"writ/base/format/former"
+	"writ/base/model"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
@@ -46,14 +46,14 @@ func (d *docs) wantFirst(id, want string) {
 	noError(d.tb, err)
 	queried, err := pinned.First("", "z")
 	noError(d.tb, err)
-	for _, e := range []*entity.Entry{direct, queried} {
+	for _, e := range []*model.Entry{direct, queried} {
 		if (e == nil) != (want == "") || e != nil && e.Key != want {
 			d.tb.Fatalf("the first entry of %s is %v, want %q", id, e, want)
 		}
 	}
 }
 
-func (d *docs) wantDropped(want ...entity.Ref) {
+func (d *docs) wantDropped(want ...model.Ref) {
 	d.tb.Helper()
 	if got, err := d.DroppedEntities(10); err != nil || !slices.Equal(got, want) {
 		d.tb.Fatalf("the dropped tables are those of %v, want %v: %v", got, want, err)

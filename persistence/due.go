@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/record"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/shardfile"
@@ -110,7 +110,7 @@ func (s *Store) HasFinished() bool {
 
 // Timelines returns when one of an entity's timelines that are stored apart is due, or 0 if it has none. It also returns
 // a log time after which none was removed.
-func (s *Store) Timelines(ref entity.Ref) (due, removedAt int64, err error) {
+func (s *Store) Timelines(ref model.Ref) (due, removedAt int64, err error) {
 	name := binary.AppendUvarint(codec.AppendRef(nil, ref), uint64(len(record.EndedSagaPrefix)+record.SagaIDLength))
 	err = s.read(func(v *shardfile.View) error {
 		due = 0

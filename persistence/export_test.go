@@ -14,7 +14,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/system"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/layout"
@@ -144,7 +144,7 @@ func RewriteGenerations(tb testing.TB, path string, change func(*recordv1.Genera
 }
 
 // EachLane yields every lane with the number of its rows, until yield returns false.
-func (s *Store) EachLane(yield func(source, destination entity.Ref, lane *recordv1.Lane, pending uint64) bool) error {
+func (s *Store) EachLane(yield func(source, destination model.Ref, lane *recordv1.Lane, pending uint64) bool) error {
 	lanes, err := s.LanesOf(EveryLane, LaneName{}, math.MaxInt)
 	for _, l := range lanes {
 		if !yield(l.Source, l.Destination, l.Lane, l.Lane.GetNumbered()-l.Lane.GetConfirmed()) {
@@ -155,7 +155,7 @@ func (s *Store) EachLane(yield func(source, destination entity.Ref, lane *record
 }
 
 // ScanApplied does the same with marks.
-func (s *Store) ScanApplied(yield func(destination, source entity.Ref, applied *recordv1.Applied) bool) error {
+func (s *Store) ScanApplied(yield func(destination, source model.Ref, applied *recordv1.Applied) bool) error {
 	marks, err := s.MarksAfter(LaneName{}, math.MaxInt)
 	for _, m := range marks {
 		if !yield(m.Destination, m.Source, m.Mark) {
@@ -250,7 +250,7 @@ func (s *Store) AwaitSweep() {
 }
 
 // LaneFloorReads returns the result of LaneFloor, and the number of bytes that it reads from the file.
-func (s *Store) LaneFloorReads(source entity.Ref) (floor uint64, bytes int) {
+func (s *Store) LaneFloorReads(source model.Ref) (floor uint64, bytes int) {
 	_ = s.read(func(v *shardfile.View) error {
 		floor, bytes = v.LaneFloor(codec.StateKey(source)), v.BytesRead()
 		return nil
@@ -286,7 +286,7 @@ func (s *Store) Unlocked() bool {
 }
 
 // FirstEntryReads returns the result of FirstEntry, and the number of bytes that it reads from the file.
-func (s *Store) FirstEntryReads(ref entity.Ref, from, to string) (e *entity.Entry, bytes int) {
+func (s *Store) FirstEntryReads(ref model.Ref, from, to string) (e *model.Entry, bytes int) {
 	_ = s.readLocked(layout.Blocking, func(v *shardfile.View) (err error) {
 		e, err = firstEntry(v, string(codec.AppendRef(nil, ref)), from, to)
 		bytes = v.BytesRead()

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"writ/actors/entity"
 	"writ/base/format/former"
+	"writ/base/model"
 	"writ/base/record"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
@@ -55,7 +55,7 @@ func TestDiskOperationsPerRemoval(t *testing.T) {
 	}
 	sweep := func(step recordv1.Purge_Step) {
 		var lanes []*recordv1.IdleLane
-		_, err := o.ScanIdle(step == recordv1.Purge_REMOVE_IDLE_MARKS, "", stored, everyKind, func(_, _ entity.Ref, _ int64) bool { return true }, func(l *recordv1.IdleLane) {
+		_, err := o.ScanIdle(step == recordv1.Purge_REMOVE_IDLE_MARKS, "", stored, everyKind, func(_, _ model.Ref, _ int64) bool { return true }, func(l *recordv1.IdleLane) {
 			l.ToEntity = true
 			lanes = append(lanes, l)
 		})
@@ -72,7 +72,7 @@ func TestDiskOperationsPerRemoval(t *testing.T) {
 	}{
 		{"a search for open work", 0, func() {
 			due(t, o.Store, math.MaxInt64, 100)
-			_, err := o.TimersWhere(entity.Ref{}, "", 1, record.TimerRole.HoldsWork, nil)
+			_, err := o.TimersWhere(model.Ref{}, "", 1, record.TimerRole.HoldsWork, nil)
 			noError(t, err)
 		}},
 		{"timelines", 0.04, func() {
@@ -108,7 +108,7 @@ func timersIn(t *testing.T, stores ...*persistence.Store) map[string]int64 {
 	all := map[string]int64{}
 	for _, s := range stores {
 		audit(t, s)
-		noError(t, s.TimersAfter(entity.Ref{}, "", math.MaxInt, func(_ string, of entity.Ref, name string, timer *recordv1.Timer) {
+		noError(t, s.TimersAfter(model.Ref{}, "", math.MaxInt, func(_ string, of model.Ref, name string, timer *recordv1.Timer) {
 			all[of.ID+" "+name] += timer.GetNext()
 		}))
 	}

@@ -5,7 +5,7 @@ import (
 	"context"
 	"strings"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/shardfile"
@@ -15,7 +15,7 @@ import (
 // LaneFloor returns an upper bound on the positions of all removed lanes of the emitter "source". A new lane
 // must begin above this bound, because its destination may still have the applied mark of a removed lane.
 // LaneFloor returns 0 if the emitter's new lanes begin at 1.
-func (s *Store) LaneFloor(source entity.Ref) (floor uint64, err error) {
+func (s *Store) LaneFloor(source model.Ref) (floor uint64, err error) {
 	err = s.readPurge(func(v *shardfile.View) error {
 		if s.machine.Rules().RemovesIdleLanes() {
 			floor = v.LaneFloor(codec.StateKey(source))
@@ -41,7 +41,7 @@ func (s *Store) LanesRemovedThrough() (logTime int64, err error) {
 // records. It returns the key at which to continue, or "" at the end. It skips the records of kinds that are not wanted.
 func (s *Store) ScanIdle(
 	marks bool, from string, limit int, wanted func(kind string) bool,
-	idle func(source, destination entity.Ref, usedAt int64) bool, yield func(*recordv1.IdleLane),
+	idle func(source, destination model.Ref, usedAt int64) bool, yield func(*recordv1.IdleLane),
 ) (next string, err error) {
 	bucket := codec.LanesBucket
 	if marks {

@@ -7,8 +7,8 @@ import (
 	"runtime"
 	"testing"
 
-	"writ/actors/entity"
 	"writ/base/format/former"
+	"writ/base/model"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
@@ -22,9 +22,9 @@ func newIdleShard(t *testing.T) *shard {
 }
 
 // transfer applies the whole life of one event. A lane that is not stored begins as an activation begins it.
-func (s *shard) transfer(from, to entity.Ref) (position uint64) {
+func (s *shard) transfer(from, to model.Ref) (position uint64) {
 	s.tb.Helper()
-	name := [2]entity.Ref{from, to}
+	name := [2]model.Ref{from, to}
 	lane, _ := s.Lane(from, to) // a failed read would have the commit refused
 	if lane == nil {
 		s.lanes[name], _ = s.LaneFloor(from)
@@ -50,7 +50,7 @@ func (s *shard) sweep() {
 			var lanes []*recordv1.IdleLane
 			var err error
 			from, err = s.ScanIdle(step == recordv1.Purge_REMOVE_IDLE_MARKS, from, 100, everyKind,
-				func(_, _ entity.Ref, _ int64) bool { return true }, func(l *recordv1.IdleLane) { lanes = append(lanes, l) })
+				func(_, _ model.Ref, _ int64) bool { return true }, func(l *recordv1.IdleLane) { lanes = append(lanes, l) })
 			noError(s.tb, err)
 			s.removeIdle(step, lanes...)
 		}
@@ -172,7 +172,7 @@ func TestScanDueLoadsNoState(t *testing.T) {
 	var before, after runtime.MemStats
 	var found *recordv1.EntityRecord
 	runtime.ReadMemStats(&before)
-	_, err := d.ScanDue("", 10, func(string) bool { return true }, func(_ entity.Ref, rec *recordv1.EntityRecord) { found = rec })
+	_, err := d.ScanDue("", 10, func(string) bool { return true }, func(_ model.Ref, rec *recordv1.EntityRecord) { found = rec })
 	runtime.ReadMemStats(&after)
 	if allocated := after.TotalAlloc - before.TotalAlloc; err != nil || found.GetVersion() != 1 || found.GetState() == nil || allocated > size/2 {
 		t.Errorf("found %v with %d bytes of memory: %v", found, allocated, err)

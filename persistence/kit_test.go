@@ -13,9 +13,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/base/format"
 	"writ/base/format/former"
+	"writ/base/model"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
@@ -115,16 +115,16 @@ func audit(tb testing.TB, s *persistence.Store) *persistence.Audit {
 	return a
 }
 
-func ref(id string) entity.Ref { return entity.Ref{Tenant: "acme", Kind: "account", ID: id} }
+func ref(id string) model.Ref { return model.Ref{Tenant: "acme", Kind: "account", ID: id} }
 
-func refOf(r entity.Ref) *recordv1.Ref {
+func refOf(r model.Ref) *recordv1.Ref {
 	return &recordv1.Ref{Tenant: r.Tenant, Kind: r.Kind, Id: r.ID}
 }
 
 // lanesOf are all lanes of a source by destination, read by pages.
-func lanesOf(s *persistence.Store, source entity.Ref) (map[entity.Ref]*recordv1.Lane, error) {
+func lanesOf(s *persistence.Store, source model.Ref) (map[model.Ref]*recordv1.Lane, error) {
 	const page = 100
-	lanes := map[entity.Ref]*recordv1.Lane{}
+	lanes := map[model.Ref]*recordv1.Lane{}
 	for at := (persistence.LaneName{Source: source}); ; {
 		list, err := s.LanesFrom(at, false, page)
 		for _, l := range list {
@@ -169,26 +169,26 @@ func encodeAs(tb testing.TB, f uint32, logTime int64, records ...*recordv1.Recor
 type leader struct {
 	epoch, term uint64
 	logTime     int64
-	versions    map[entity.Ref]uint64
-	sequences   map[entity.Ref]uint64
-	lanes       map[[2]entity.Ref]uint64
-	applied     map[[2]entity.Ref]uint64
+	versions    map[model.Ref]uint64
+	sequences   map[model.Ref]uint64
+	lanes       map[[2]model.Ref]uint64
+	applied     map[[2]model.Ref]uint64
 }
 
 func newLeader() *leader {
 	return &leader{
 		epoch: 1, term: 1,
-		versions:  map[entity.Ref]uint64{},
-		sequences: map[entity.Ref]uint64{},
-		lanes:     map[[2]entity.Ref]uint64{},
-		applied:   map[[2]entity.Ref]uint64{},
+		versions:  map[model.Ref]uint64{},
+		sequences: map[model.Ref]uint64{},
+		lanes:     map[[2]model.Ref]uint64{},
+		applied:   map[[2]model.Ref]uint64{},
 	}
 }
 
 func (l *leader) record() *recordv1.Record { return &recordv1.Record{Epoch: l.epoch, Term: l.term} }
 
 // commit is a decision without key, rows and marks; its state is the version.
-func (l *leader) commit(on entity.Ref) (*recordv1.Record, *recordv1.Commit) {
+func (l *leader) commit(on model.Ref) (*recordv1.Record, *recordv1.Commit) {
 	c := &recordv1.Commit{
 		Entity:      refOf(on),
 		BaseVersion: l.versions[on],
@@ -212,9 +212,9 @@ func (l *leader) key(c *recordv1.Commit, key string) {
 	c.Outcome = &recordv1.Outcome{Decision: recordv1.Outcome_EXECUTED, Reply: payload("done " + key), Version: c.BaseVersion + 1}
 }
 
-func (l *leader) emit(c *recordv1.Commit, to entity.Ref) {
-	from := entity.Ref{Tenant: c.Entity.Tenant, Kind: c.Entity.Kind, ID: c.Entity.Id}
-	lane := [2]entity.Ref{from, to}
+func (l *leader) emit(c *recordv1.Commit, to model.Ref) {
+	from := model.Ref{Tenant: c.Entity.Tenant, Kind: c.Entity.Kind, ID: c.Entity.Id}
+	lane := [2]model.Ref{from, to}
 	l.sequences[from]++
 	l.lanes[lane]++
 	c.Rows = append(c.Rows, &recordv1.Row{
@@ -224,14 +224,14 @@ func (l *leader) emit(c *recordv1.Commit, to entity.Ref) {
 	})
 }
 
-func (l *leader) mark(c *recordv1.Commit, source entity.Ref) {
-	on := entity.Ref{Tenant: c.Entity.Tenant, Kind: c.Entity.Kind, ID: c.Entity.Id}
-	lane := [2]entity.Ref{on, source}
+func (l *leader) mark(c *recordv1.Commit, source model.Ref) {
+	on := model.Ref{Tenant: c.Entity.Tenant, Kind: c.Entity.Kind, ID: c.Entity.Id}
+	lane := [2]model.Ref{on, source}
 	l.applied[lane]++
 	c.Applied = append(c.Applied, &recordv1.AppliedMark{Source: refOf(source), Epoch: l.epoch, LaneSequence: l.applied[lane], Skipped: l.applied[lane]%5 == 0})
 }
 
-func (l *leader) update(from, to entity.Ref, change any) *recordv1.Record {
+func (l *leader) update(from, to model.Ref, change any) *recordv1.Record {
 	u := &recordv1.LaneUpdate{Source: refOf(from), Destination: refOf(to)}
 	switch c := change.(type) {
 	case *recordv1.LaneUpdate_Confirm:
@@ -252,7 +252,7 @@ func (l *leader) update(from, to entity.Ref, change any) *recordv1.Record {
 	return r
 }
 
-func (l *leader) confirm(from, to entity.Ref, through uint64) *recordv1.Record {
+func (l *leader) confirm(from, to model.Ref, through uint64) *recordv1.Record {
 	return l.update(from, to, &recordv1.LaneUpdate_Confirm{Confirm: through})
 }
 
@@ -273,7 +273,7 @@ func (l *leader) termStart(index uint64, hash []byte) *recordv1.Record {
 }
 
 // command is the usual decision: a state, a key, a row to each destination.
-func (l *leader) command(on entity.Ref, key string, to ...entity.Ref) *recordv1.Record {
+func (l *leader) command(on model.Ref, key string, to ...model.Ref) *recordv1.Record {
 	r, c := l.commit(on)
 	if key != "" {
 		l.key(c, key)

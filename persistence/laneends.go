@@ -5,14 +5,14 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence/internal/codec"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
 // ScanLanes is like [Store.LanesOf] with [EveryLane], for large pages. It reads sequentially, and fills no cache.
 func (s *Store) ScanLanes(ctx context.Context, at LaneName, limit int) ([]LaneState, error) {
-	return scanEnds(ctx, s, codec.LanesBucket, at.Source, at.Destination, limit, func(source, destination entity.Ref, value []byte) (LaneState, error) {
+	return scanEnds(ctx, s, codec.LanesBucket, at.Source, at.Destination, limit, func(source, destination model.Ref, value []byte) (LaneState, error) {
 		lane := &recordv1.Lane{}
 		return LaneState{LaneName{source, destination}, lane}, proto.Unmarshal(value, lane)
 	})
@@ -20,7 +20,7 @@ func (s *Store) ScanLanes(ctx context.Context, at LaneName, limit int) ([]LaneSt
 
 // ScanMarks is to [Store.MarksAfter] what ScanLanes is to LanesOf.
 func (s *Store) ScanMarks(ctx context.Context, at LaneName, limit int) ([]MarkState, error) {
-	return scanEnds(ctx, s, codec.AppliedBucket, at.Destination, at.Source, limit, func(destination, source entity.Ref, value []byte) (MarkState, error) {
+	return scanEnds(ctx, s, codec.AppliedBucket, at.Destination, at.Source, limit, func(destination, source model.Ref, value []byte) (MarkState, error) {
 		mark := &recordv1.Applied{}
 		return MarkState{LaneName{source, destination}, mark}, proto.Unmarshal(value, mark)
 	})
@@ -28,10 +28,10 @@ func (s *Store) ScanMarks(ctx context.Context, at LaneName, limit int) ([]MarkSt
 
 // scanEnds decodes up to limit values of a bucket whose keys are two entities, after the key of the given two.
 func scanEnds[E any](
-	ctx context.Context, store *Store, b codec.Bucket, first, second entity.Ref, limit int, decode func(first, second entity.Ref, value []byte) (E, error),
+	ctx context.Context, store *Store, b codec.Bucket, first, second model.Ref, limit int, decode func(first, second model.Ref, value []byte) (E, error),
 ) (page []E, err error) {
 	from := ""
-	if second != (entity.Ref{}) {
+	if second != (model.Ref{}) {
 		from = codec.LaneKey(first, second) + "\x00"
 	}
 	err = store.scanned(ctx, func(s *scan) error {

@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/shardfile"
 	"writ/persistence/internal/wire"
@@ -17,7 +17,7 @@ import (
 )
 
 // LaneName identifies a lane or its applied mark. Pass the zero value to list lanes from the beginning.
-type LaneName struct{ Source, Destination entity.Ref }
+type LaneName struct{ Source, Destination model.Ref }
 
 // LaneState is a lane with its name.
 type LaneState struct {
@@ -68,8 +68,8 @@ func (s *Store) LanesFrom(at LaneName, waiting bool, limit int) ([]LaneState, er
 
 // WaitingLanes yields those lanes of the emitter "source" that have unacknowledged events. The callback must
 // not use the store.
-func (s *Store) WaitingLanes(source entity.Ref, yield func(destination entity.Ref, lane *recordv1.Lane)) error {
-	visit := func(v *shardfile.View, _, destination entity.Ref, _ *shardfile.Cursor) error {
+func (s *Store) WaitingLanes(source model.Ref, yield func(destination model.Ref, lane *recordv1.Lane)) error {
+	visit := func(v *shardfile.View, _, destination model.Ref, _ *shardfile.Cursor) error {
 		lane := &recordv1.Lane{}
 		err := proto.Unmarshal(v.Get(codec.LanesBucket, codec.LaneKey(source, destination)).Value, lane)
 		if err == nil {
@@ -77,12 +77,12 @@ func (s *Store) WaitingLanes(source entity.Ref, yield func(destination entity.Re
 		}
 		return err
 	}
-	return s.walk(codec.OutboxBucket, string(codec.AppendRef(nil, source)), source, entity.Ref{}, math.MaxInt, visit)
+	return s.walk(codec.OutboxBucket, string(codec.AppendRef(nil, source)), source, model.Ref{}, math.MaxInt, visit)
 }
 
 // Destinations returns up to limit destinations of an emitter's lanes that follow the given one, which may be
 // empty. If the parameter "waiting" is true, it leaves out the lanes without unacknowledged events.
-func (s *Store) Destinations(source, after entity.Ref, waiting bool, limit int) (list []entity.Ref, err error) {
+func (s *Store) Destinations(source, after model.Ref, waiting bool, limit int) (list []model.Ref, err error) {
 	lanes, err := s.LanesFrom(LaneName{source, after}, waiting, limit)
 	for _, lane := range lanes {
 		list = append(list, lane.Destination)
@@ -97,7 +97,7 @@ func (s *Store) MarksAfter(at LaneName, limit int) ([]MarkState, error) {
 }
 
 // MarksOf returns the first applied marks of one destination, up to limit.
-func (s *Store) MarksOf(destination entity.Ref, limit int) ([]MarkState, error) {
+func (s *Store) MarksOf(destination model.Ref, limit int) ([]MarkState, error) {
 	return s.marks(string(codec.AppendRef(nil, destination)), LaneName{}, limit)
 }
 
@@ -105,7 +105,7 @@ func (s *Store) MarksOf(destination entity.Ref, limit int) ([]MarkState, error) 
 // for keys with the given prefix, and lists a lane once even if several buckets have it.
 func (c *contents) lanes(prefix string, at LaneName, limit int, in ...codec.Bucket) (list []LaneState, err error) {
 	for _, b := range in {
-		visit := func(v *shardfile.View, source, destination entity.Ref, _ *shardfile.Cursor) error {
+		visit := func(v *shardfile.View, source, destination model.Ref, _ *shardfile.Cursor) error {
 			lane := &recordv1.Lane{}
 			err := proto.Unmarshal(v.Get(codec.LanesBucket, codec.LaneKey(source, destination)).Value, lane)
 			list = append(list, LaneState{LaneName{source, destination}, lane})
@@ -125,7 +125,7 @@ func (c *contents) lanes(prefix string, at LaneName, limit int, in ...codec.Buck
 }
 
 func (c *contents) marks(prefix string, at LaneName, limit int) (list []MarkState, err error) {
-	visit := func(_ *shardfile.View, destination, source entity.Ref, pair *shardfile.Cursor) error {
+	visit := func(_ *shardfile.View, destination, source model.Ref, pair *shardfile.Cursor) error {
 		mark := &recordv1.Applied{}
 		err := proto.Unmarshal(pair.Value(), mark)
 		list = append(list, MarkState{LaneName{source, destination}, mark})
@@ -137,17 +137,17 @@ func (c *contents) marks(prefix string, at LaneName, limit int) (list []MarkStat
 
 // laneVisitor is the callback of contents.walk. A lane's keys begin with its two entities, in an order that
 // depends on the bucket. The visitor receives them in that order, with a cursor at the key.
-type laneVisitor func(v *shardfile.View, first, second entity.Ref, at *shardfile.Cursor) error
+type laneVisitor func(v *shardfile.View, first, second model.Ref, at *shardfile.Cursor) error
 
 // walk calls visit once for each lane that has keys with the given prefix in bucket b, for up to limit lanes.
 // A lane's keys begin with its two entities, and the walk starts after the lane of the entities "first" and
 // "second". It reads a few lanes at a time, so lanes may change during the walk. The parameter "also" lists
 // other buckets that visit reads.
 func (c *contents) walk(
-	b codec.Bucket, prefix string, first, second entity.Ref, limit int, visit laneVisitor, also ...codec.Bucket,
+	b codec.Bucket, prefix string, first, second model.Ref, limit int, visit laneVisitor, also ...codec.Bucket,
 ) error {
 	from := ""
-	if second != (entity.Ref{}) {
+	if second != (model.Ref{}) {
 		from = codec.PrefixEnd(codec.LaneKey(first, second))
 		if from == "" {
 			return nil // no key follows the position
@@ -199,6 +199,6 @@ func (s *Store) OldestEvent(ctx context.Context, ignore func(WaitingEvent) bool)
 }
 
 // Lane returns one lane, or nil if it does not exist.
-func (s *Store) Lane(source, destination entity.Ref) (*recordv1.Lane, error) {
+func (s *Store) Lane(source, destination model.Ref) (*recordv1.Lane, error) {
 	return lookUp[recordv1.Lane](s, codec.LanesBucket, codec.AppendLaneKey(make([]byte, 0, codec.KeyCapacity), source, destination))
 }

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/testing/protocmp"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -89,7 +89,7 @@ func TestLaneUpdates(t *testing.T) {
 	}
 }
 
-func checkLane(t *testing.T, s *persistence.Store, a, b entity.Ref, want *recordv1.Lane, wantRows []string) {
+func checkLane(t *testing.T, s *persistence.Store, a, b model.Ref, want *recordv1.Lane, wantRows []string) {
 	t.Helper()
 	if want.GetConfirmed() > 0 {
 		want.UsedAt = 1 // the lowest log time
@@ -124,7 +124,7 @@ func TestLaneUpdatesOfNoLane(t *testing.T) {
 	t.Parallel()
 	s := newShard(t, create(t, merging(t)))
 	s.must(s.command(ref("a"), "k", ref("b")))
-	for _, pair := range [][2]entity.Ref{{ref("b"), ref("a")}, {ref("a"), ref("c")}, {ref("a"), {}}} {
+	for _, pair := range [][2]model.Ref{{ref("b"), ref("a")}, {ref("a"), ref("c")}, {ref("a"), {}}} {
 		if got := persistence.Refused(s.try(s.confirm(pair[0], pair[1], 0))[0]); got != "lane" {
 			t.Errorf("%v: refused %q", pair, got)
 		}
@@ -178,24 +178,24 @@ func TestRowsAreBounded(t *testing.T) {
 }
 
 // pendingSources returns the emitters that ScanOutbox finds, with pages of the given size.
-func pendingSources(s *persistence.Store, limit int) (sources []entity.Ref, err error) {
+func pendingSources(s *persistence.Store, limit int) (sources []model.Ref, err error) {
 	for from := ""; ; {
-		from, err = s.ScanOutbox("", from, limit, func(source, _ entity.Ref) { sources = append(sources, source) })
+		from, err = s.ScanOutbox("", from, limit, func(source, _ model.Ref) { sources = append(sources, source) })
 		if from == "" || err != nil {
 			return slices.Compact(sources), err
 		}
 	}
 }
 
-func waitingLanes(s *persistence.Store, source entity.Ref) (map[entity.Ref]*recordv1.Lane, error) {
-	lanes := map[entity.Ref]*recordv1.Lane{}
-	return lanes, s.WaitingLanes(source, func(to entity.Ref, lane *recordv1.Lane) { lanes[to] = lane })
+func waitingLanes(s *persistence.Store, source model.Ref) (map[model.Ref]*recordv1.Lane, error) {
+	lanes := map[model.Ref]*recordv1.Lane{}
+	return lanes, s.WaitingLanes(source, func(to model.Ref, lane *recordv1.Lane) { lanes[to] = lane })
 }
 
 func TestScanOutbox(t *testing.T) {
 	t.Parallel()
 	s := newShard(t, create(t, merging(t)))
-	want := map[entity.Ref]bool{}
+	want := map[model.Ref]bool{}
 	for i := range 1200 { // more than one step of the walk
 		from := ref(fmt.Sprint("source", i))
 		s.must(s.command(from, "", ref("x"), ref("y")))
@@ -222,7 +222,7 @@ func TestScanOutbox(t *testing.T) {
 	}
 	for _, limit := range []int{1, 7, 300, 5000} {
 		got, err := pendingSources(s.Store, limit)
-		if err != nil || len(got) != len(want) || slices.ContainsFunc(got, func(r entity.Ref) bool { return !want[r] }) {
+		if err != nil || len(got) != len(want) || slices.ContainsFunc(got, func(r model.Ref) bool { return !want[r] }) {
 			t.Errorf("limit %d: got %d sources, want %d: %v", limit, len(got), len(want), err)
 		}
 	}
@@ -278,7 +278,7 @@ func TestWaitingLanes(t *testing.T) {
 	if err != nil || len(got) != 14 {
 		t.Errorf("%d lanes, %v", len(got), err)
 	}
-	paged := map[entity.Ref]*recordv1.Lane{}
+	paged := map[model.Ref]*recordv1.Lane{}
 	for at := (persistence.LaneName{Source: a}); len(paged) <= len(got); {
 		list, err := s.LanesFrom(at, true, 5)
 		if err != nil || len(list) > 5 {
@@ -314,7 +314,7 @@ func TestScans(t *testing.T) {
 		}
 	}
 	lanes, pending := 0, uint64(0)
-	if err := s.EachLane(func(source, destination entity.Ref, lane *recordv1.Lane, n uint64) bool {
+	if err := s.EachLane(func(source, destination model.Ref, lane *recordv1.Lane, n uint64) bool {
 		lanes++
 		pending += n
 		if destination == ref("x") && (lane.Numbered != 2 || lane.Confirmed != 1) {
@@ -325,7 +325,7 @@ func TestScans(t *testing.T) {
 		t.Errorf("%d lanes, %d pending, %v", lanes, pending, err)
 	}
 	marks := 0
-	if err := s.ScanApplied(func(destination, source entity.Ref, a *recordv1.Applied) bool {
+	if err := s.ScanApplied(func(destination, source model.Ref, a *recordv1.Applied) bool {
 		marks++
 		if source != ref("src") || a.LaneSequence != 1 {
 			t.Errorf("%v from %v: %v", destination, source, a)

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"slices"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/shardfile"
 )
@@ -48,7 +48,7 @@ var ErrTooLarge = errors.New("the entity's record is too large")
 // VisitAt passes the entity at a place of a selection's index to a visitor. It does nothing if the entity has left that
 // place. The visitor gets the state only if withState is set, and the record may then have at most maxBytes.
 func (s *Store) VisitAt(sel Selection, at Place, withState bool, maxBytes int, visit Visitor) error {
-	key := codec.StateKey(entity.Ref{Tenant: sel.Tenant, Kind: sel.Kind, ID: at.ID})
+	key := codec.StateKey(model.Ref{Tenant: sel.Tenant, Kind: sel.Kind, ID: at.ID})
 	return s.read(func(v *shardfile.View) (err error) {
 		var e Selected
 		switch found := v.Probe(codec.StateBucket, key); {

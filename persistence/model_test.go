@@ -8,46 +8,46 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/base/format/former"
+	"writ/base/model"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// model says in maps what Apply should do. It is written for being read, from
+// oracle says in maps what Apply should do. It is written for being read, from
 // the rules alone.
-type model struct {
+type oracle struct {
 	format   uint32
 	logTime  int64
 	expired  uint64 // generation
 	through  int64
-	entities map[entity.Ref]*recordv1.EntityRecord
+	entities map[model.Ref]*recordv1.EntityRecord
 	parts    map[string]*recordv1.Payload // bucket, entity, sub-key
 	keys     map[keyName]*recordv1.KeyRecord
-	rows     map[[2]entity.Ref][]*recordv1.Row
-	lanes    map[[2]entity.Ref]*recordv1.Lane
-	applied  map[[2]entity.Ref]*recordv1.Applied
+	rows     map[[2]model.Ref][]*recordv1.Row
+	lanes    map[[2]model.Ref]*recordv1.Lane
+	applied  map[[2]model.Ref]*recordv1.Applied
 	counters *recordv1.Counters
 }
 
-func newModel() *model {
-	return &model{
-		entities: map[entity.Ref]*recordv1.EntityRecord{},
+func newOracle() *oracle {
+	return &oracle{
+		entities: map[model.Ref]*recordv1.EntityRecord{},
 		parts:    map[string]*recordv1.Payload{},
 		keys:     map[keyName]*recordv1.KeyRecord{},
-		rows:     map[[2]entity.Ref][]*recordv1.Row{},
-		lanes:    map[[2]entity.Ref]*recordv1.Lane{},
-		applied:  map[[2]entity.Ref]*recordv1.Applied{},
+		rows:     map[[2]model.Ref][]*recordv1.Row{},
+		lanes:    map[[2]model.Ref]*recordv1.Lane{},
+		applied:  map[[2]model.Ref]*recordv1.Applied{},
 		counters: &recordv1.Counters{},
 	}
 }
 
-func refIn(r *recordv1.Ref) entity.Ref {
-	return entity.Ref{Tenant: r.GetTenant(), Kind: r.GetKind(), ID: r.GetId()}
+func refIn(r *recordv1.Ref) model.Ref {
+	return model.Ref{Tenant: r.GetTenant(), Kind: r.GetKind(), ID: r.GetId()}
 }
 
 // apply returns for every record which check refuses it, "" if none does.
-func (m *model) apply(term uint64, e *recordv1.Entry) (refused []string) {
+func (m *oracle) apply(term uint64, e *recordv1.Entry) (refused []string) {
 	m.format = max(m.format, e.Format)
 	for _, r := range e.Records {
 		switch r.Body.(type) {
@@ -62,14 +62,14 @@ func (m *model) apply(term uint64, e *recordv1.Entry) (refused []string) {
 }
 
 // useTime is what a lane or a mark stores when it is used.
-func (m *model) useTime() int64 {
+func (m *oracle) useTime() int64 {
 	if m.format < former.IdleLanes {
 		return 0
 	}
 	return max(1, m.logTime)
 }
 
-func (m *model) record(term uint64, r *recordv1.Record) string {
+func (m *oracle) record(term uint64, r *recordv1.Record) string {
 	if r.GetTermStart() != nil {
 		term = 0
 	}
@@ -87,7 +87,7 @@ func (m *model) record(term uint64, r *recordv1.Record) string {
 	return ""
 }
 
-func (m *model) expire(through uint64) string {
+func (m *oracle) expire(through uint64) string {
 	if through <= m.expired {
 		return ""
 	}
@@ -111,11 +111,11 @@ func generation(k *recordv1.Key) uint64 {
 }
 
 type keyName struct {
-	on               entity.Ref
+	on               model.Ref
 	commandType, key string
 }
 
-func (m *model) commit(c *recordv1.Commit) string {
+func (m *oracle) commit(c *recordv1.Commit) string {
 	on := refIn(c.Entity)
 	record := proto.CloneOf(m.entities[on])
 	if record == nil {
@@ -133,9 +133,9 @@ func (m *model) commit(c *recordv1.Commit) string {
 			return "expired"
 		}
 	}
-	numbered := map[[2]entity.Ref]uint64{}
+	numbered := map[[2]model.Ref]uint64{}
 	for i, row := range c.Rows {
-		lane := [2]entity.Ref{on, refIn(row.Destination)}
+		lane := [2]model.Ref{on, refIn(row.Destination)}
 		// A new lane may begin at any position that its emitter has reached.
 		if m.format >= former.IdleLanes && m.lanes[lane] == nil && numbered[lane] == 0 && row.LaneSequence > 0 && row.LaneSequence <= row.Sequence {
 			numbered[lane] = row.LaneSequence - 1
@@ -146,9 +146,9 @@ func (m *model) commit(c *recordv1.Commit) string {
 			return "lane"
 		}
 	}
-	marks := map[[2]entity.Ref]*recordv1.Applied{}
+	marks := map[[2]model.Ref]*recordv1.Applied{}
 	for _, a := range c.Applied {
-		lane := [2]entity.Ref{on, refIn(a.Source)}
+		lane := [2]model.Ref{on, refIn(a.Source)}
 		if marks[lane] == nil {
 			marks[lane] = &recordv1.Applied{
 				Epoch: m.applied[lane].GetEpoch(), LaneSequence: m.applied[lane].GetLaneSequence(), Skipped: m.applied[lane].GetSkipped(),
@@ -197,7 +197,7 @@ func (m *model) commit(c *recordv1.Commit) string {
 	}
 	m.entities[on] = record
 	for _, row := range c.Rows {
-		lane := [2]entity.Ref{on, refIn(row.Destination)}
+		lane := [2]model.Ref{on, refIn(row.Destination)}
 		if m.lanes[lane] == nil {
 			base := row.LaneSequence - 1
 			m.lanes[lane] = &recordv1.Lane{Base: base, Numbered: base, Confirmed: base}
@@ -213,8 +213,8 @@ func (m *model) commit(c *recordv1.Commit) string {
 	return ""
 }
 
-func (m *model) lane(u *recordv1.LaneUpdate) string {
-	key := [2]entity.Ref{refIn(u.Source), refIn(u.Destination)}
+func (m *oracle) lane(u *recordv1.LaneUpdate) string {
+	key := [2]model.Ref{refIn(u.Source), refIn(u.Destination)}
 	lane := m.lanes[key]
 	if lane == nil {
 		return "lane"
@@ -284,7 +284,7 @@ func (m *model) lane(u *recordv1.LaneUpdate) string {
 }
 
 // compare reads everything that the model holds back from the store.
-func (m *model) compare(t *testing.T, s *persistence.Store) {
+func (m *oracle) compare(t *testing.T, s *persistence.Store) {
 	t.Helper()
 	equal := func(what any, got proto.Message, err error, want proto.Message) {
 		t.Helper()
@@ -292,7 +292,7 @@ func (m *model) compare(t *testing.T, s *persistence.Store) {
 			t.Errorf("%v: got %v %v, want %v", what, got, err, want)
 		}
 	}
-	pending := map[entity.Ref]bool{}
+	pending := map[model.Ref]bool{}
 	for on, want := range m.entities {
 		got, err := s.Entity(on)
 		equal(on, got, err, want)
@@ -339,7 +339,7 @@ func (m *model) compare(t *testing.T, s *persistence.Store) {
 func againstModel(t *testing.T, seed uint64, entries int) {
 	t.Helper()
 	l := makeLog(t, seed, entries)
-	m, s := newModel(), create(t, merging(t))
+	m, s := newOracle(), create(t, merging(t))
 	for i, e := range l {
 		entry := &recordv1.Entry{}
 		noError(t, proto.Unmarshal(e.bytes, entry))

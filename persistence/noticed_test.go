@@ -6,7 +6,7 @@ import (
 	"os"
 	"testing"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -87,4 +87,4 @@ func TestReadThatMeetsDamageGivesTheStoreUp(t *testing.T) {
 	}
 }
 
-func yes(entity.Ref, entity.Ref, *recordv1.Lane, uint64) bool { return true }
+func yes(model.Ref, model.Ref, *recordv1.Lane, uint64) bool { return true }

@@ -14,7 +14,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/testutil"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
@@ -87,7 +87,7 @@ func (o *orders) addIndexValue() {
 func (o *orders) load(id string) {
 	_, err := o.Entity(ref(id))
 	noError(o.t, err)
-	noError(o.t, o.WaitingLanes(ref(id), func(entity.Ref, *recordv1.Lane) {}))
+	noError(o.t, o.WaitingLanes(ref(id), func(model.Ref, *recordv1.Lane) {}))
 	_, err = o.ReplyTimers(ref(id))
 	noError(o.t, err)
 	_, err = o.FirstEntry(ref(id), "a", "z")

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"strings"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
@@ -30,7 +30,7 @@ func (s *Store) UsesPurge() bool {
 // SequenceFloor returns the number after which a new entity with the given name starts numbering its events.
 // That is the highest event sequence of any purged entity of the same tenant and kind, so a reused id does
 // not repeat event ids.
-func (s *Store) SequenceFloor(ref entity.Ref) (floor uint64, err error) {
+func (s *Store) SequenceFloor(ref model.Ref) (floor uint64, err error) {
 	err = s.readPurge(func(v *shardfile.View) error {
 		floor = v.SequenceFloor(codec.StateKey(ref))
 		return nil
@@ -49,7 +49,7 @@ func (s *Store) PurgedEvents() (n uint64, err error) {
 }
 
 // DueEntities returns up to limit entities that are due for expiry or removal at the given log time.
-func (s *Store) DueEntities(logTime int64, limit int) (refs []entity.Ref, err error) {
+func (s *Store) DueEntities(logTime int64, limit int) (refs []model.Ref, err error) {
 	err = s.inSteps(codec.PurgeBucket, codec.PurgeDue, "", func(_ *shardfile.View, c *shardfile.Cursor) (string, error) {
 		if key := c.Key()[len(codec.PurgeDue):]; len(refs) < limit && int64(codec.ReadNumber(key)) <= logTime {
 			ref, _, err := codec.CutRef(key[codec.NumberSize:])
@@ -64,7 +64,7 @@ func (s *Store) DueEntities(logTime int64, limit int) (refs []entity.Ref, err er
 // QueuedLanes calls yield for at most the given number of lanes that are queued for removal. A lane is queued
 // once a purge has closed it to new events, or its destination has asked for that. The listing starts after
 // the lane from the given source to the given destination.
-func (s *Store) QueuedLanes(source, destination entity.Ref, limit int, yield func(source, destination entity.Ref)) error {
+func (s *Store) QueuedLanes(source, destination model.Ref, limit int, yield func(source, destination model.Ref)) error {
 	from := codec.PurgeLane + codec.LaneKey(source, destination) + "\x00"
 	return s.inSteps(codec.PurgeBucket, codec.PurgeLane, from, func(_ *shardfile.View, c *shardfile.Cursor) (string, error) {
 		limit--
@@ -79,13 +79,13 @@ func (s *Store) QueuedLanes(source, destination entity.Ref, limit int, yield fun
 
 // Peers returns the entities that ref exchanges events with, up to limit in each direction: the destinations
 // of its lanes, and the emitters for which it has an applied mark.
-func (s *Store) Peers(ref entity.Ref, limit int) (destinations, sources []entity.Ref, err error) {
-	peers := func(b codec.Bucket) (list []entity.Ref) {
-		visit := func(_ *shardfile.View, _, peer entity.Ref, _ *shardfile.Cursor) error {
+func (s *Store) Peers(ref model.Ref, limit int) (destinations, sources []model.Ref, err error) {
+	peers := func(b codec.Bucket) (list []model.Ref) {
+		visit := func(_ *shardfile.View, _, peer model.Ref, _ *shardfile.Cursor) error {
 			list = append(list, peer)
 			return nil
 		}
-		err = errors.Join(err, s.walk(b, string(codec.AppendRef(nil, ref)), ref, entity.Ref{}, limit, visit))
+		err = errors.Join(err, s.walk(b, string(codec.AppendRef(nil, ref)), ref, model.Ref{}, limit, visit))
 		return list
 	}
 	destinations, sources = peers(codec.LanesBucket), peers(codec.AppliedBucket)
@@ -95,7 +95,7 @@ func (s *Store) Peers(ref entity.Ref, limit int) (destinations, sources []entity
 // Fence returns the lowest stamp with which a delivery from the given emitter can begin a new lane, or nil if
 // any stamp is accepted. A stamp is the sender's epoch, term and counter. The fence stops late copies of
 // events whose applied mark has been purged.
-func (s *Store) Fence(source entity.Ref) (fence []byte, err error) {
+func (s *Store) Fence(source model.Ref) (fence []byte, err error) {
 	err = s.readPurge(func(v *shardfile.View) error {
 		if stamp := v.FenceAt(sharding.Hash(source)); string(stamp) != codec.NoFence {
 			fence = stamp
@@ -155,7 +155,7 @@ func (s *Store) NextDue() (due int64, err error) {
 // The yielded records have only Version, Due and UsedAt filled in. Their State is an empty, non-nil value if
 // the entity has a state.
 func (s *Store) ScanDue(
-	from string, limit int, wanted func(kind string) bool, yield func(entity.Ref, *recordv1.EntityRecord),
+	from string, limit int, wanted func(kind string) bool, yield func(model.Ref, *recordv1.EntityRecord),
 ) (next string, err error) {
 	err = s.inSteps(codec.StateBucket, "", from, func(_ *shardfile.View, c *shardfile.Cursor) (string, error) {
 		limit--

@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/indexstats"
 	"writ/persistence/internal/shardfile"
@@ -32,13 +32,13 @@ func lookUp[M any, P interface {
 }
 
 // Entity returns an entity's record, or nil if it has none.
-func (s *Store) Entity(ref entity.Ref) (*recordv1.EntityRecord, error) {
+func (s *Store) Entity(ref model.Ref) (*recordv1.EntityRecord, error) {
 	return lookUp[recordv1.EntityRecord](s, codec.StateBucket, codec.AppendStateKey(make([]byte, 0, codec.KeyCapacity), ref))
 }
 
 // EntityWithin is like Entity, and also returns the record's stored size. If that exceeds maxBytes, it does not
 // read the record, and returns nil.
-func (s *Store) EntityWithin(ref entity.Ref, maxBytes int64) (rec *recordv1.EntityRecord, size int64, err error) {
+func (s *Store) EntityWithin(ref model.Ref, maxBytes int64) (rec *recordv1.EntityRecord, size int64, err error) {
 	key := codec.Borrow(codec.AppendStateKey(make([]byte, 0, codec.KeyCapacity), ref))
 	err = s.read(func(v *shardfile.View) error {
 		f := v.Prepare(codec.StateBucket, key)
@@ -58,12 +58,12 @@ func (s *Store) EntityWithin(ref entity.Ref, maxBytes int64) (rec *recordv1.Enti
 
 // Applied returns the applied mark that records how far a destination has applied the events from the emitter
 // "source". It returns nil if there is no such mark.
-func (s *Store) Applied(destination, source entity.Ref) (*recordv1.Applied, error) {
+func (s *Store) Applied(destination, source model.Ref) (*recordv1.Applied, error) {
 	return lookUp[recordv1.Applied](s, codec.AppliedBucket, codec.AppendLaneKey(make([]byte, 0, codec.KeyCapacity), destination, source))
 }
 
 // Key returns the stored record of an entity's idempotency key, or nil if there is none.
-func (s *Store) Key(ref entity.Ref, commandType string, key []byte) (*recordv1.KeyRecord, error) {
+func (s *Store) Key(ref model.Ref, commandType string, key []byte) (*recordv1.KeyRecord, error) {
 	tuple := codec.AppendPart(codec.AppendPart(codec.AppendRef(make([]byte, 0, codec.KeyCapacity), ref), commandType), key)
 	var r *recordv1.KeyRecord
 	err := s.read(func(v *shardfile.View) error {
@@ -129,7 +129,7 @@ func (c *contents) inSteps(b codec.Bucket, prefix, from string, visit stepVisito
 // Rows returns a lane's unacknowledged events in order, starting at a lane sequence. It returns at most
 // maxEvents events with at most maxBytes in total. The first event is returned even if it exceeds maxBytes. A
 // limit of 0 or less means no limit.
-func (s *Store) Rows(source, destination entity.Ref, from uint64, maxEvents, maxBytes int) ([]*recordv1.Row, error) {
+func (s *Store) Rows(source, destination model.Ref, from uint64, maxEvents, maxBytes int) ([]*recordv1.Row, error) {
 	var events []*recordv1.Row
 	lane := codec.LaneKey(source, destination)
 	err := s.read(func(v *shardfile.View) error {
@@ -162,7 +162,7 @@ const maxScannedLanes = 4096
 // selects the lanes to the given kind, or all lanes if that is "". It starts at the key "from" ("" for the
 // beginning), and returns the key at which to continue, or "" at the end. A page may be empty before the end.
 // The cost depends only on the lanes that currently have events.
-func (s *Store) ScanOutbox(kind, from string, limit int, yield func(source, destination entity.Ref)) (next string, err error) {
+func (s *Store) ScanOutbox(kind, from string, limit int, yield func(source, destination model.Ref)) (next string, err error) {
 	examined := 0
 	err = s.inSteps(codec.OutboxBucket, "", from, func(v *shardfile.View, c *shardfile.Cursor) (string, error) {
 		key := strings.Clone(c.Key())

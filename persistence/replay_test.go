@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -83,16 +83,16 @@ func (g *generator) resync(tb testing.TB, s *persistence.Store) {
 		for _, other := range g.names() {
 			a, err := s.Applied(on, other)
 			noError(tb, err)
-			g.lanes[[2]entity.Ref{on, other}] = lanes[other].GetNumbered()
-			g.applied[[2]entity.Ref{on, other}] = a.GetLaneSequence()
+			g.lanes[[2]model.Ref{on, other}] = lanes[other].GetNumbered()
+			g.applied[[2]model.Ref{on, other}] = a.GetLaneSequence()
 		}
 	}
 }
 
-func (g *generator) names() (all []entity.Ref) {
+func (g *generator) names() (all []model.Ref) {
 	for t := range 2 {
 		for e := range 6 {
-			all = append(all, entity.Ref{Tenant: fmt.Sprint("t", t), Kind: "k", ID: fmt.Sprint("e", e)})
+			all = append(all, model.Ref{Tenant: fmt.Sprint("t", t), Kind: "k", ID: fmt.Sprint("e", e)})
 		}
 	}
 	return all
@@ -105,12 +105,12 @@ type generator struct {
 	old []*recordv1.Record
 }
 
-func (g *generator) name() entity.Ref {
-	return entity.Ref{Tenant: fmt.Sprint("t", g.IntN(2)), Kind: "k", ID: fmt.Sprint("e", g.IntN(6))}
+func (g *generator) name() model.Ref {
+	return model.Ref{Tenant: fmt.Sprint("t", g.IntN(2)), Kind: "k", ID: fmt.Sprint("e", g.IntN(6))}
 }
 
 // neighbour is an entity of the same tenant.
-func (g *generator) neighbour(of entity.Ref) entity.Ref {
+func (g *generator) neighbour(of model.Ref) model.Ref {
 	n := g.name()
 	n.Tenant = of.Tenant
 	return n
@@ -199,7 +199,7 @@ func (g *generator) spoil(c *recordv1.Commit) {
 func (g *generator) someUpdate() *recordv1.Record {
 	from := g.name()
 	to := g.neighbour(from)
-	n := g.lanes[[2]entity.Ref{from, to}]
+	n := g.lanes[[2]model.Ref{from, to}]
 	upTo := func() uint64 { return uint64(g.IntN(int(n) + 2)) }
 	switch g.IntN(8) {
 	case 0:

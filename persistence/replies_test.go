@@ -4,13 +4,13 @@ import (
 	"slices"
 	"testing"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
 func replyMutation(key string, remove bool) *recordv1.Mutation {
-	m := &recordv1.Mutation{Bucket: recordv1.Bucket_TIMERS, Subkey: []byte(entity.ReplyTimer("test.Do", key)), Delete: remove}
+	m := &recordv1.Mutation{Bucket: recordv1.Bucket_TIMERS, Subkey: []byte(model.ReplyTimer("test.Do", key)), Delete: remove}
 	if !remove {
 		m.Value = payload("pending")
 	}
@@ -33,7 +33,7 @@ func pendingShard(t *testing.T) *shard {
 	s := newShard(t, create(t, config(t)))
 	r, c := s.commit(ref("alice"))
 	c.Mutations = append(c.Mutations, replyMutation("a", false), replyMutation("b", false), replyMutation("c", false),
-		&recordv1.Mutation{Bucket: recordv1.Bucket_TIMERS, Subkey: []byte(entity.ReplyPrefix + "own"), Value: payload("timer")})
+		&recordv1.Mutation{Bucket: recordv1.Bucket_TIMERS, Subkey: []byte(model.ReplyPrefix + "own"), Value: payload("timer")})
 	s.must(r)
 	return s
 }
@@ -53,7 +53,7 @@ func TestCompletionStoresKeys(t *testing.T) {
 			}
 		}
 		names, err := s.ReplyTimers(alice)
-		if err != nil || !slices.Equal(names, []string{entity.ReplyTimer("test.Do", "b")}) {
+		if err != nil || !slices.Equal(names, []string{model.ReplyTimer("test.Do", "b")}) {
 			t.Errorf("pending are %q: %v", names, err)
 		}
 		if rec, err := s.Entity(alice); err != nil || rec.GetReplies() != 1 || rec.GetDecided() != 3 || audit(t, s.Store).KeysLive != 3 {

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/layout"
 	"writ/persistence/internal/machine"
@@ -99,7 +99,7 @@ func (o Orphan) CountSkipped(name LaneName, events uint64) error {
 
 // PutEntity overwrites an entity's record without updating anything that depends on it. Tests use it
 // to create the inconsistencies that an audit must find.
-func (o Orphan) PutEntity(ref entity.Ref, record []byte) error {
+func (o Orphan) PutEntity(ref model.Ref, record []byte) error {
 	return o.edit(func(e machine.Editor) error {
 		e.PutEntity(ref, record)
 		return nil
@@ -151,16 +151,16 @@ func (o Orphan) MarksRemovedThrough(sources sharding.Range) (logTime int64, err 
 }
 
 // EachWithTables calls visit for every entity that has table entries. The callback may read the store.
-func (o Orphan) EachWithTables(visit func(entity.Ref) error) error {
+func (o Orphan) EachWithTables(visit func(model.Ref) error) error {
 	for from := ""; ; {
-		var ref entity.Ref
+		var ref model.Ref
 		err := o.read(func(v *shardfile.View) (err error) {
 			if c := v.Cursor(codec.TablesBucket, ""); c.Seek(from) {
 				ref, _, err = codec.CutRef(strings.Clone(c.Key()))
 			}
 			return err
 		})
-		if err != nil || ref == (entity.Ref{}) {
+		if err != nil || ref == (model.Ref{}) {
 			return err
 		}
 		if err := visit(ref); err != nil {

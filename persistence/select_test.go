@@ -14,8 +14,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/base/format"
+	"writ/base/model"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -34,7 +34,7 @@ func indexedAs(value string) []byte {
 }
 
 // putIndexed commits a state with a value; "deleted" deletes the entity.
-func (s *shard) putIndexed(on entity.Ref, value string) {
+func (s *shard) putIndexed(on model.Ref, value string) {
 	r, c := s.commit(on)
 	c.Mutations[0].Indexed, c.Tombstone = indexedAs(value), value == "deleted"
 	noError(s.tb, s.tryIndexed(r))
@@ -69,7 +69,7 @@ func TestSelectionsAndChangesAgainstModel(t *testing.T) {
 		for range 600 {
 			id, value := word(4)+"x", []string{word(2), word(2), "deleted"}[random.IntN(3)]
 			s.putIndexed(ref(id), value)
-			s.putIndexed(entity.Ref{Tenant: "other", Kind: "account", ID: id + "y"}, "a")
+			s.putIndexed(model.Ref{Tenant: "other", Kind: "account", ID: id + "y"}, "a")
 			values[id], versions[id] = value, versions[id]+1
 			for i, every := range []int{10, 100, 3000} {
 				if random.IntN(every) == 0 {
@@ -176,7 +176,7 @@ func TestAwaitChangePassesOverOthers(t *testing.T) {
 		go s.AwaitChange(ctx, ref(""), &kind)
 		go s.AwaitChange(ctx, ref("quiet"), &quiet)
 		synctest.Wait()
-		for _, on := range []entity.Ref{{Tenant: "acme", Kind: "other", ID: "a"}, ref("b"), ref("a"), ref("a")} {
+		for _, on := range []model.Ref{{Tenant: "acme", Kind: "other", ID: "a"}, ref("b"), ref("a"), ref("a")} {
 			s.putIndexed(on, "")
 		}
 		leave()

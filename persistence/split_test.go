@@ -14,8 +14,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/base/format/former"
+	"writ/base/model"
 	"writ/base/testutil"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
@@ -286,7 +286,7 @@ func TestSealRefused(t *testing.T) {
 }
 
 // inHalf finds an entity in one half of the hash space.
-func inHalf(half uint32, prefix string) entity.Ref {
+func inHalf(half uint32, prefix string) model.Ref {
 	for i := 0; ; i++ {
 		if r := ref(fmt.Sprint(prefix, i)); sharding.Locate(2, r) == half {
 			return r
@@ -301,10 +301,10 @@ func (l *leader) purgeStep(p *recordv1.Purge) *recordv1.Record {
 }
 
 // fence has an entity take one event of a source, and removes the mark again.
-func (s *shard) fence(on, source entity.Ref, sources sharding.Range, stamp byte) error {
+func (s *shard) fence(on, source model.Ref, sources sharding.Range, stamp byte) error {
 	s.tb.Helper()
 	r, c := s.commit(on)
-	delete(s.applied, [2]entity.Ref{on, source})
+	delete(s.applied, [2]model.Ref{on, source})
 	s.mark(c, source)
 	s.must(r)
 	return s.try(s.purgeStep(&recordv1.Purge{
@@ -318,7 +318,7 @@ func TestFencesAgainstModel(t *testing.T) {
 	t.Parallel()
 	const seed = 1
 	dice, s := rand.New(rand.NewPCG(seed, 0)), newShard(t, create(t, merging(t)))
-	want := map[entity.Ref][]byte{}
+	want := map[model.Ref][]byte{}
 	for i := range 64 {
 		want[ref(fmt.Sprint("source", i))] = nil
 	}

@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/machine"
 	"writ/persistence/internal/memtable"
@@ -16,7 +16,7 @@ import (
 )
 
 // FirstEntry returns the first entry of an entity's tables with from ≤ key < to, or nil.
-func (s *Store) FirstEntry(ref entity.Ref, from, to string) (e *entity.Entry, err error) {
+func (s *Store) FirstEntry(ref model.Ref, from, to string) (e *model.Entry, err error) {
 	err = s.read(func(v *shardfile.View) (err error) {
 		if name := string(codec.AppendRef(make([]byte, 0, codec.KeyCapacity), ref)); !v.Dropped(s.machine.Header, codec.PurgeTables, name) {
 			e, err = firstEntry(v, name, from, to)
@@ -26,7 +26,7 @@ func (s *Store) FirstEntry(ref entity.Ref, from, to string) (e *entity.Entry, er
 	return e, err
 }
 
-func firstEntry(v *shardfile.View, prefix, from, to string) (*entity.Entry, error) {
+func firstEntry(v *shardfile.View, prefix, from, to string) (*model.Entry, error) {
 	if to == from+"\x00" { // a lookup reads one run, and a cursor all that hold some of the entity's entries
 		return decodeEntry(from, v.Get(codec.TablesBucket, prefix+from).Value)
 	}
@@ -39,7 +39,7 @@ func firstEntry(v *shardfile.View, prefix, from, to string) (*entity.Entry, erro
 }
 
 // decodeEntry returns nil if the value is nil.
-func decodeEntry(key string, value []byte) (*entity.Entry, error) {
+func decodeEntry(key string, value []byte) (*model.Entry, error) {
 	if value == nil {
 		return nil, nil
 	}
@@ -47,12 +47,12 @@ func decodeEntry(key string, value []byte) (*entity.Entry, error) {
 	if err := proto.Unmarshal(value, p); err != nil {
 		return nil, err
 	}
-	return &entity.Entry{Key: key, Type: p.GetType(), Data: p.GetData()}, nil
+	return &model.Entry{Key: key, Type: p.GetType(), Data: p.GetData()}, nil
 }
 
 // CountEntries counts the stored entries of an entity's tables, up to limit. The count includes entries that
 // have not been removed yet after the entity was deleted.
-func (s *Store) CountEntries(ref entity.Ref, limit int) (n int, err error) {
+func (s *Store) CountEntries(ref model.Ref, limit int) (n int, err error) {
 	name := string(codec.AppendRef(nil, ref))
 	err = s.inSteps(codec.TablesBucket, name, "", func(_ *shardfile.View, c *shardfile.Cursor) (string, error) {
 		n++
@@ -66,7 +66,7 @@ func (s *Store) CountEntries(ref entity.Ref, limit int) (n int, err error) {
 
 // DroppedEntities returns deleted entities whose table entries or timers are not all removed yet: up to limit
 // for each of the two.
-func (s *Store) DroppedEntities(limit int) (refs []entity.Ref, err error) {
+func (s *Store) DroppedEntities(limit int) (refs []model.Ref, err error) {
 	err = s.readPurge(func(v *shardfile.View) error {
 		refs = nil
 		for _, tag := range [...]string{codec.PurgeTables, codec.PurgeTimers} {
@@ -85,7 +85,7 @@ func (s *Store) DroppedEntities(limit int) (refs []entity.Ref, err error) {
 }
 
 // Dropped reports whether an entity's deletion has left table entries or timers that are not removed yet.
-func (s *Store) Dropped(ref entity.Ref) (dropped bool, err error) {
+func (s *Store) Dropped(ref model.Ref) (dropped bool, err error) {
 	err = s.readPurge(func(v *shardfile.View) error {
 		name := string(codec.AppendRef(nil, ref))
 		dropped = v.Dropped(s.machine.Header, codec.PurgeTables, name) || v.Dropped(s.machine.Header, codec.PurgeTimers, name)
@@ -125,7 +125,7 @@ func (c *contents) prefetchTables(drop machine.Drop) {
 // not affect the result. The tables can be read until ctx ends, and are then released even if the handler
 // that reads them hangs. The caller must end ctx soon, because the shard file cannot be reopened or closed
 // until then.
-func (s *Store) PinEntity(ctx context.Context, ref entity.Ref) (*recordv1.EntityRecord, entity.Entries, error) {
+func (s *Store) PinEntity(ctx context.Context, ref model.Ref) (*recordv1.EntityRecord, model.Entries, error) {
 	s.scans.RLock()
 	var record []byte
 	p := &pinnedTables{store: s, name: string(codec.AppendRef(make([]byte, 0, codec.KeyCapacity), ref))}
@@ -171,7 +171,7 @@ func (p *pinnedTables) read(access func() error) error {
 	return shardfile.Guard(p.store.cfg.Path, access)
 }
 
-func (p *pinnedTables) First(from, to string) (e *entity.Entry, err error) {
+func (p *pinnedTables) First(from, to string) (e *model.Entry, err error) {
 	err = p.read(func() (err error) {
 		if !p.dropped {
 			e, err = firstEntry(p.view, p.name, from, to)

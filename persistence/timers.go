@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/record"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/shardfile"
@@ -16,7 +16,7 @@ import (
 
 // EncodedTimer returns the stored bytes of an entity's timer, from which a recordv1.Mutation's patch must be made. It
 // returns nil if there is no such timer.
-func (s *Store) EncodedTimer(ref entity.Ref, name string) (value []byte, err error) {
+func (s *Store) EncodedTimer(ref model.Ref, name string) (value []byte, err error) {
 	key := string(codec.AppendPart(codec.AppendRef(nil, ref), name))
 	err = s.read(func(v *shardfile.View) error {
 		value = bytes.Clone(v.Get(codec.TimersBucket, key).Value)
@@ -26,7 +26,7 @@ func (s *Store) EncodedTimer(ref entity.Ref, name string) (value []byte, err err
 }
 
 // Timer returns an entity's timer with the given name, or nil.
-func (s *Store) Timer(ref entity.Ref, name string) (*recordv1.Timer, error) {
+func (s *Store) Timer(ref model.Ref, name string) (*recordv1.Timer, error) {
 	owner, p := codec.AppendRef(nil, ref), &recordv1.Payload{}
 	key := string(codec.AppendPart(owner, name))
 	err := s.read(func(v *shardfile.View) error {
@@ -56,7 +56,7 @@ func timerIn(p *recordv1.Payload) (*recordv1.Timer, error) {
 
 // TimerNames returns the names of up to limit timers of an entity, in the order in which they are stored.
 // It includes timelines and claims, and timers that have not been removed yet after the entity was deleted.
-func (s *Store) TimerNames(ref entity.Ref, limit int) (names []string, err error) {
+func (s *Store) TimerNames(ref model.Ref, limit int) (names []string, err error) {
 	prefix := string(codec.AppendRef(nil, ref))
 	err = s.read(func(v *shardfile.View) error {
 		names = nil
@@ -76,8 +76,8 @@ func (s *Store) TimerNames(ref entity.Ref, limit int) (names []string, err error
 // TimersAfter yields up to limit timers after a position, ordered by entity and name. The position "" is the
 // start. The parameter "of" selects one entity's timers, or all timers if it is the zero Ref.
 func (s *Store) TimersAfter(
-	of entity.Ref, after string, limit int,
-	yield func(position string, ref entity.Ref, name string, t *recordv1.Timer),
+	of model.Ref, after string, limit int,
+	yield func(position string, ref model.Ref, name string, t *recordv1.Timer),
 ) error {
 	_, err := s.TimersWhere(of, after, limit, nil, yield)
 	return err
@@ -94,11 +94,11 @@ const (
 // nil. It touches the bucket of finished work only if that is wanted.
 // It may yield fewer than limit timers. It returns the position after which to continue, or "" at the end.
 func (s *Store) TimersWhere(
-	of entity.Ref, after string, limit int, wanted func(record.TimerRole) bool,
-	yield func(position string, ref entity.Ref, name string, t *recordv1.Timer),
+	of model.Ref, after string, limit int, wanted func(record.TimerRole) bool,
+	yield func(position string, ref model.Ref, name string, t *recordv1.Timer),
 ) (next string, err error) {
 	prefix, from := "", codec.PrefixEnd(codec.TimerDuePrefix) // skip the index of due times, which sorts first
-	if of != (entity.Ref{}) {
+	if of != (model.Ref{}) {
 		prefix = string(codec.AppendRef(nil, of))
 		from = prefix
 	}
@@ -112,7 +112,7 @@ func (s *Store) TimersWhere(
 	}
 	err = s.readDetached(nil, func(v *shardfile.View) error {
 		n, passed, anyDropped := 0, 0, v.Cursor(codec.PurgeBucket, codec.PurgeTimers).First()
-		counted := func(position string, ref entity.Ref, name string, t *recordv1.Timer) {
+		counted := func(position string, ref model.Ref, name string, t *recordv1.Timer) {
 			n++
 			yield(position, ref, name, t)
 		}
@@ -146,7 +146,7 @@ func droppedTimer(v *shardfile.View, key string) bool {
 }
 
 // yieldTimer decodes a key and value from the timers bucket. If they hold a timer, it yields that timer.
-func yieldTimer(key string, value []byte, yield func(string, entity.Ref, string, *recordv1.Timer)) error {
+func yieldTimer(key string, value []byte, yield func(string, model.Ref, string, *recordv1.Timer)) error {
 	ref, rest, err := codec.CutRef(key)
 	if err != nil {
 		return err
@@ -169,13 +169,13 @@ func yieldTimer(key string, value []byte, yield func(string, entity.Ref, string,
 
 // ReplyTimers returns the names of the timers that hold an entity's deferred replies. It needs no limit,
 // because the leader caps the number of such timers.
-func (s *Store) ReplyTimers(ref entity.Ref) (names []string, err error) {
-	return s.TimersNamed(ref, entity.ReplyPrefix, entity.ReplyTimerLength)
+func (s *Store) ReplyTimers(ref model.Ref) (names []string, err error) {
+	return s.TimersNamed(ref, model.ReplyPrefix, model.ReplyTimerLength)
 }
 
 // TimersNamed returns the names of an entity's timers that have the given prefix and length. They are adjacent,
 // because timers are ordered by the length of their names first.
-func (s *Store) TimersNamed(ref entity.Ref, prefix string, length int) (names []string, err error) {
+func (s *Store) TimersNamed(ref model.Ref, prefix string, length int) (names []string, err error) {
 	name := binary.AppendUvarint(codec.AppendRef(nil, ref), uint64(length))
 	err = s.read(func(v *shardfile.View) error {
 		names = nil

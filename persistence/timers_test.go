@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/record"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
@@ -113,7 +113,7 @@ func TestTimersAfter(t *testing.T) {
 			flush(t, s.Store)
 		}
 	}
-	for of, want := range map[entity.Ref][]string{
+	for of, want := range map[model.Ref][]string{
 		{}:        {"e0 t0", "e0 t2", "e1 t1", "e1 t3", "e1 t5"},
 		ref("e1"): {"e1 t1", "e1 t3", "e1 t5"},
 		ref("e2"): nil,
@@ -122,7 +122,7 @@ func TestTimersAfter(t *testing.T) {
 			var got []string
 			for position, more := "", true; more; {
 				before := len(got)
-				if err := s.TimersAfter(of, position, step, func(at string, ref entity.Ref, name string, timer *recordv1.Timer) {
+				if err := s.TimersAfter(of, position, step, func(at string, ref model.Ref, name string, timer *recordv1.Timer) {
 					if timer.GetDue() != 7 {
 						t.Errorf("%v %s: %v", ref, name, timer)
 					}
@@ -144,7 +144,7 @@ func TestDueTimersOfAKind(t *testing.T) {
 	t.Parallel()
 	s := newShard(t, create(t, merging(t)))
 	set := func(tenant, kind string, next int64) {
-		r, c := s.commit(entity.Ref{Tenant: tenant, Kind: kind, ID: fmt.Sprint(next)})
+		r, c := s.commit(model.Ref{Tenant: tenant, Kind: kind, ID: fmt.Sprint(next)})
 		value := timerPayload(t, &recordv1.Timer{Set: 1, Due: 7, Next: next})
 		c.Mutations = append(c.Mutations, &recordv1.Mutation{Bucket: recordv1.Bucket_TIMERS, Subkey: []byte("t"), Value: value})
 		s.must(r)
@@ -158,7 +158,7 @@ func TestDueTimersOfAKind(t *testing.T) {
 	set("b", "rare", 200)
 	set("b", "else", 100)
 	const limit = 6
-	for of, want := range map[entity.Ref][]int64{
+	for of, want := range map[model.Ref][]int64{
 		{Kind: "rare"}:              {200, 300},
 		{Kind: "none"}:              nil,
 		{Tenant: "b"}:               {100, 200},
@@ -204,7 +204,7 @@ func compareDue(t *testing.T, s *persistence.Store, want map[string]int64) {
 		if _, err := fmt.Sscan(at, &id, &name); err != nil {
 			t.Fatal(err)
 		}
-		timer, err := s.Timer(entity.Ref{Tenant: "t", Kind: "k", ID: id}, name)
+		timer, err := s.Timer(model.Ref{Tenant: "t", Kind: "k", ID: id}, name)
 		if err != nil || timer.GetNext() != next {
 			t.Errorf("timer %s is %v, %v", at, timer, err)
 		}

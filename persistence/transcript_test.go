@@ -12,7 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -266,7 +266,7 @@ func (s *script) show() string {
 			fmt.Fprintf(&out, "%s version=%d sequence=%d decided=%d state=%q deleted=%t\n", id.ID, r.Version, r.SourceSequence, r.Decided, r.State.GetData(), r.Deleted)
 		}
 	}
-	if err := s.store.EachLane(func(from, to entity.Ref, l *recordv1.Lane, pending uint64) bool {
+	if err := s.store.EachLane(func(from, to model.Ref, l *recordv1.Lane, pending uint64) bool {
 		fmt.Fprintf(&out, "%s→%s %v numbered=%d confirmed=%d skipped=%d attempts=%d reason=%q:", from.ID, to.ID, l.Status, l.Numbered, l.Confirmed, l.Skipped, l.Attempts, l.Reason)
 		rows, err := s.store.Rows(from, to, 0, 0, 0)
 		if err != nil || uint64(len(rows)) != pending {
@@ -280,7 +280,7 @@ func (s *script) show() string {
 	}); err != nil {
 		s.t.Fatal(err)
 	}
-	if err := s.store.ScanApplied(func(at, from entity.Ref, a *recordv1.Applied) bool {
+	if err := s.store.ScanApplied(func(at, from model.Ref, a *recordv1.Applied) bool {
 		fmt.Fprintf(&out, "%s has applied %s up to %d\n", at.ID, from.ID, a.LaneSequence)
 		return true
 	}); err != nil {
@@ -295,8 +295,8 @@ func (s *script) show() string {
 	return out.String()
 }
 
-func (s *script) names() []entity.Ref {
-	seen := map[entity.Ref]bool{}
+func (s *script) names() []model.Ref {
+	seen := map[model.Ref]bool{}
 	for _, e := range s.log {
 		for _, r := range e.entry.Records {
 			if c := r.GetCommit(); c != nil {
@@ -304,11 +304,11 @@ func (s *script) names() []entity.Ref {
 			}
 		}
 	}
-	var all []entity.Ref
+	var all []model.Ref
 	for r := range seen {
 		all = append(all, r)
 	}
-	slices.SortFunc(all, func(a, b entity.Ref) int { return strings.Compare(a.ID, b.ID) })
+	slices.SortFunc(all, func(a, b model.Ref) int { return strings.Compare(a.ID, b.ID) })
 	return all
 }
 

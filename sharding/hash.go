@@ -5,12 +5,12 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 // Hash returns an entity's position in the hash space. It is xxhash64 with seed 0 over the tenant, kind and
 // id, each preceded by its length in bytes as a uvarint. The lengths keep ("a", "bc") and ("ab", "c") apart.
-func Hash(ref entity.Ref) uint64 {
+func Hash(ref model.Ref) uint64 {
 	var buf [128]byte // avoids an allocation for most entities
 	b := buf[:0]
 	for _, part := range [3]string{ref.Tenant, ref.Kind, ref.ID} {

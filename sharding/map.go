@@ -7,7 +7,7 @@ import (
 	"math/bits"
 	"slices"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 // MaxNumber is the highest shard number. Gossip's leader hints allow 20 bits for it.
@@ -139,7 +139,7 @@ func (m Map) Has(shard uint32) bool {
 }
 
 // Locate is the shard that owns an entity. It is 0 in the zero Map.
-func (m Map) Locate(ref entity.Ref) uint32 { return m.LocateHash(Hash(ref)) }
+func (m Map) Locate(ref model.Ref) uint32 { return m.LocateHash(Hash(ref)) }
 
 // LocateHash is the shard that owns a hash. It is 0 in the zero Map.
 func (m Map) LocateHash(hash uint64) uint32 {

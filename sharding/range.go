@@ -5,7 +5,7 @@ import (
 	"math"
 	"math/bits"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 // Range is a contiguous part of the hash space. Both ends are included, so that
@@ -41,7 +41,7 @@ func cell(i, n uint32) Range {
 
 // Locate returns the index of the range in Split(n) that contains an entity's hash, or 0 for n = 0. That is
 // the entity's shard until a shard splits; after that, use [Map.Locate].
-func Locate(n uint32, ref entity.Ref) uint32 { return locate(n, Hash(ref)) }
+func Locate(n uint32, ref model.Ref) uint32 { return locate(n, Hash(ref)) }
 
 // locate returns the index of the range in Split(n) that contains the hash h, which is ⌊h · n / 2^64⌋.
 func locate(n uint32, h uint64) uint32 {

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"testing/quick"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/sharding"
 )
 
@@ -65,7 +65,7 @@ func TestLocateAgreesWithSplit(t *testing.T) {
 	for _, n := range []uint32{1, 2, 3, 7, 8, 13, 64, 1000} {
 		ranges := sharding.Split(n)
 		law := func(tenant, kind, id string) bool {
-			ref := entity.Ref{Tenant: tenant, Kind: kind, ID: id}
+			ref := model.Ref{Tenant: tenant, Kind: kind, ID: id}
 			i := sharding.Locate(n, ref)
 			return i < n && ranges[i].Contains(sharding.Hash(ref))
 		}
@@ -87,7 +87,7 @@ func TestContainsBothEnds(t *testing.T) {
 
 func TestLocateOfNoShards(t *testing.T) {
 	t.Parallel()
-	if got := sharding.Locate(0, entity.Ref{ID: "a"}); got != 0 {
+	if got := sharding.Locate(0, model.Ref{ID: "a"}); got != 0 {
 		t.Errorf("Locate(0) = %d", got)
 	}
 }

@@ -10,8 +10,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/base/format"
+	"writ/base/model"
 	"writ/base/problem"
 	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
@@ -29,7 +29,7 @@ type Rules struct {
 	Builder
 	// Check returns an error if the registry's kinds conflict with other settings in the meta state, such as
 	// the contract.
-	Check func(*nodev1.MetaState, *entity.Registry) error
+	Check func(*nodev1.MetaState, *model.Registry) error
 }
 
 // Change applies a deploy request to s. After an error, s may be partly changed and must be discarded.

@@ -2,7 +2,7 @@ package apps
 
 import (
 	"writ/actors/apps/schema"
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -37,7 +37,7 @@ func withVersion(h *schema.History, name string, stored *nodev1.AppVersion) (*sc
 
 // Describe returns the kinds and messages of an app's version, in the form of a history.
 func Describe(name string, stored *nodev1.AppVersion) (*nodev1.ProgramHistory, error) {
-	registry, err := Builder{NewRegistry: entity.NewRegistry}.BuildCurrent(map[string]*nodev1.App{name: {Current: stored}})
+	registry, err := Builder{NewRegistry: model.NewRegistry}.BuildCurrent(map[string]*nodev1.App{name: {Current: stored}})
 	if err != nil {
 		return nil, err
 	}

@@ -8,9 +8,9 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/base/commandjson"
 	"writ/base/fieldtype"
+	"writ/base/model"
 )
 
 func withJSON(t *testing.T) *Version {
@@ -61,7 +61,7 @@ func TestBadJSONIsRefusedButShown(t *testing.T) {
 func TestFingerprintsIgnoreTheSpellingOfJSON(t *testing.T) {
 	v := withJSON(t)
 	for fields, want := range map[string]bool{`{"one":%q}`: true, `{"list":[%q]}`: true, `{"inner":{"by":{"k":%q}}}`: true, `{"plain":%q}`: false} {
-		of := func(text string) []byte { return entity.Fingerprint(withStrings(t, v, fmt.Sprintf(fields, text))) }
+		of := func(text string) []byte { return model.Fingerprint(withStrings(t, v, fmt.Sprintf(fields, text))) }
 		for a, b := range map[string]string{`{"b":1, "a":2}`: `{"a":2,"b":1}`, "1\n": "1", " 1": "1"} {
 			if bytes.Equal(of(a), of(b)) != want || bytes.Equal(of("[1,2]"), of("[2,1]")) {
 				t.Errorf("%s with %q and %q", fields, a, b)

@@ -6,8 +6,7 @@ import (
 
 	"writ/actors/apps/manifest"
 	"writ/actors/apps/schema"
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	appv1 "writ/proto/writ/app/v1"
 )
 
@@ -30,12 +29,12 @@ func AcceptFullRequests(report *schema.Report) {
 
 // changedRequests reports the requests to sinks whose bodies change if the version, whose kinds the registry has, replaces
 // an earlier one. A receiver may take a zero that it did not get before as an order to clear its field.
-func (v *Version) changedRequests(was *Version, registry *entity.Registry, history *schema.History) []schema.Change {
+func (v *Version) changedRequests(was *Version, registry *model.Registry, history *schema.History) []schema.Change {
 	full := v.Manifest.GetFullRequests()
 	if full == was.Manifest.GetFullRequests() {
 		return nil
 	}
-	changes := schema.FullRequests(registry, v.Name, func(kind string, r entityext.SinkRequest) bool {
+	changes := schema.FullRequests(registry, v.Name, func(kind string, r model.SinkRequest) bool {
 		same := func(s *appv1.Sink) bool { return s.GetName() == r.Sink && s.GetRequest() == r.Type }
 		isFunction := slices.Contains(v.Functions, manifest.Function{Kind: kind, Sink: r.Sink, Request: r.Type})
 		return isFunction || !slices.ContainsFunc(was.Kind(kind).GetSinks(), same)

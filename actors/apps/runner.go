@@ -9,6 +9,7 @@ import (
 	"writ/actors/apps/manifest"
 	"writ/actors/apps/remote"
 	"writ/base/commandjson"
+	"writ/base/model"
 )
 
 // Runner runs the handlers of apps in the workers of a pool. It implements manifest.Runner.
@@ -20,13 +21,13 @@ func (Runner) StateType(dynamic protoreflect.MessageType) protoreflect.MessageTy
 }
 
 // Handlers implements manifest.Runner.
-func (r Runner) Handlers(app *manifest.App, kind string) func(manifest.Role) manifest.Func {
+func (r Runner) Handlers(app *manifest.App, kind string) func(model.Role) model.Func {
 	k := RemoteKind(app, kind)
-	roles := map[manifest.Role]remote.Role{
-		manifest.Command: remote.Command, manifest.Event: remote.Event, manifest.Query: remote.Query,
-		manifest.Answer: remote.Answer, manifest.Deadline: remote.Deadline, manifest.SagaStep: remote.Saga,
+	roles := map[model.Role]remote.Role{
+		model.RoleCommand: remote.Command, model.RoleEvent: remote.Event, model.RoleQuery: remote.Query,
+		model.RoleAnswer: remote.Answer, model.RoleDeadline: remote.Deadline, model.RoleSagaStep: remote.Saga,
 	}
-	return func(role manifest.Role) manifest.Func { return r.Pool.Handler(k, roles[role]) }
+	return func(role model.Role) model.Func { return r.Pool.Handler(k, roles[role]) }
 }
 
 // RemoteKind returns what the app's manifest allows the workers of the named kind to do, such as which

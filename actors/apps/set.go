@@ -16,17 +16,16 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"writ/actors/apps/manifest"
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 // Builder builds registries from a binary's kinds and from apps.
 type Builder struct {
-	Compiled []entity.Definer
+	Compiled []model.Definer
 	// NewRegistry builds a registry from the given kinds, which it validates, and from Writ's internal kinds.
-	NewRegistry func(...entity.Definer) (*entity.Registry, error)
+	NewRegistry func(...model.Definer) (*model.Registry, error)
 	// loaded returns the versions that a node has loaded, by their hashes. It is nil outside a node.
 	loaded func() map[string]*Version
 }
@@ -45,7 +44,7 @@ func (b Builder) Load(stored *nodev1.AppVersion) (*Version, error) {
 // Version is one version of an app with the definitions of its kinds.
 type Version struct {
 	*manifest.App
-	Definitions []entity.Definer
+	Definitions []model.Definer
 	stored      *nodev1.AppVersion
 }
 
@@ -86,7 +85,7 @@ func (v *Version) KindNames() (names []string) {
 
 // Build returns a registry with the compiled kinds and those of the versions. A compiled kind hides a deployed
 // kind of the same name.
-func (b Builder) Build(versions ...*Version) (*entity.Registry, error) {
+func (b Builder) Build(versions ...*Version) (*model.Registry, error) {
 	kinds, messages, linked := slices.Clone(b.Compiled), map[protoreflect.FullName]protoreflect.MessageType{}, b.compiledFiles()
 	owners := map[protoreflect.FullName]*Version{}
 	for _, v := range versions {
@@ -110,12 +109,12 @@ func (b Builder) Build(versions ...*Version) (*entity.Registry, error) {
 	if err != nil {
 		return nil, err
 	}
-	entityext.Of(registry).Load().Messages = messages
+	registry.Load().Messages = messages
 	return registry, nil
 }
 
 // BuildCurrent is like Build, for the current version of each app. Do not call the handlers of the apps' kinds.
-func (b Builder) BuildCurrent(all map[string]*nodev1.App) (*entity.Registry, error) {
+func (b Builder) BuildCurrent(all map[string]*nodev1.App) (*model.Registry, error) {
 	var versions []*Version
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		v, err := b.Load(all[name].GetCurrent())
@@ -128,7 +127,7 @@ func (b Builder) BuildCurrent(all map[string]*nodev1.App) (*entity.Registry, err
 }
 
 func (b Builder) compiles(kind string) bool {
-	return slices.ContainsFunc(b.Compiled, func(k entity.Definer) bool { return k.Definition().Name() == kind })
+	return slices.ContainsFunc(b.Compiled, func(k model.Definer) bool { return k.Definition().Name() == kind })
 }
 
 // compiledFiles returns the paths of the proto files whose messages the compiled kinds store or handle.
@@ -148,7 +147,7 @@ func (b Builder) compiledFiles() map[string]bool {
 // Set holds the apps of one node. It is safe for concurrent use.
 type Set struct {
 	Builder
-	registry *entity.Registry
+	registry *model.Registry
 	runner   manifest.Runner
 
 	mu   sync.Mutex // serializes Sync
@@ -179,7 +178,7 @@ func idOf(v *nodev1.AppVersion) versionID {
 
 // NewSet returns an empty Set. Its Sync method replaces the content of the given registry whenever the apps
 // change.
-func NewSet(builder Builder, registry *entity.Registry, runner manifest.Runner) *Set {
+func NewSet(builder Builder, registry *model.Registry, runner manifest.Runner) *Set {
 	s := &Set{Builder: builder, registry: registry, runner: runner}
 	s.view.Store(&view{})
 	s.loaded = func() map[string]*Version { return s.view.Load().byHash }
@@ -233,13 +232,13 @@ func (s *Set) Sync(state *nodev1.MetaState) (changed bool) {
 	if maps.Equal(v.current, old.current) {
 		return false
 	}
-	entityext.Of(s.registry).Store(entityext.Of(registry).Load())
+	s.registry.Store(registry.Load())
 	return true
 }
 
 // buildView builds the registry of a view's current versions. If they do not fit together, it adds them one by
 // one, and leaves out each that fails.
-func (s *Set) buildView(v *view) *entity.Registry {
+func (s *Set) buildView(v *view) *model.Registry {
 	all := slices.SortedFunc(maps.Values(v.current), func(a, b *Version) int { return strings.Compare(a.Name, b.Name) })
 	if registry, err := s.Build(all...); err == nil {
 		return registry
@@ -260,7 +259,7 @@ func (s *Set) buildView(v *view) *entity.Registry {
 func (v *view) leaveOut(app string, why error) {
 	delete(v.current, app)
 	v.problems[app] = why.Error()
-	v.lacking = entity.Errorf(entity.NotExecuted, `this node cannot load the app %s, so it does not know all kinds: see "writ apps list"`, app)
+	v.lacking = model.Errorf(model.NotExecuted, `this node cannot load the app %s, so it does not know all kinds: see "writ apps list"`, app)
 }
 
 func (s *Set) load(old *view, name string, stored *nodev1.AppVersion) (*Version, error) {

@@ -10,9 +10,8 @@ import (
 
 	"writ/actors/apps"
 	"writ/actors/apps/manifest"
-	"writ/actors/entity"
-	"writ/base/entityext"
 	"writ/base/format"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -32,9 +31,9 @@ func request(t *testing.T, name, kind string, schema int, replaces string) *node
 
 func TestSetFollowsTheMetaState(t *testing.T) {
 	t.Parallel()
-	builder := apps.Builder{NewRegistry: entity.NewRegistry}
-	rules := apps.Rules{Builder: builder, Check: func(*nodev1.MetaState, *entity.Registry) error { return nil }}
-	registry, _ := entity.NewRegistry() // no kinds are valid
+	builder := apps.Builder{NewRegistry: model.NewRegistry}
+	rules := apps.Rules{Builder: builder, Check: func(*nodev1.MetaState, *model.Registry) error { return nil }}
+	registry, _ := model.NewRegistry() // no kinds are valid
 	set, state := apps.NewSet(builder, registry, nil), &nodev1.MetaState{ActiveFormat: format.Max}
 	change := func(req *nodev1.DeployRequest, want string) {
 		t.Helper()
@@ -47,12 +46,12 @@ func TestSetFollowsTheMetaState(t *testing.T) {
 	change(first, "")
 
 	// The node lags. It must not call the kind unknown, whether or not it can catch up.
-	cutOff := entity.Errorf(entity.NotExecuted, "no leader")
-	entityext.Of(registry).CatchUp = func() error { return cutOff }
+	cutOff := model.Errorf(model.NotExecuted, "no leader")
+	registry.CatchUp = func() error { return cutOff }
 	if _, err := registry.Find("piggy"); !errors.Is(err, cutOff) {
 		t.Fatal(err)
 	}
-	entityext.Of(registry).CatchUp = func() error { set.Sync(state); return set.Lacking() }
+	registry.CatchUp = func() error { set.Sync(state); return set.Lacking() }
 	piggy, err := registry.Find("piggy")
 	if err != nil {
 		t.Fatal(err)
@@ -73,7 +72,7 @@ func TestSetFollowsTheMetaState(t *testing.T) {
 	state.Version++
 	state.Apps["other"].Current = &nodev1.AppVersion{Hash: "of a newer version", Manifest: []byte{0xff}}
 	_, err = registry.Find("absent")
-	if e, ok := errors.AsType[*entity.Error](err); !ok || e.Reason != entity.NotExecuted || registry.Kind("piggy") == nil || set.Problems()["other"] == "" {
+	if e, ok := errors.AsType[*model.Error](err); !ok || e.Reason != model.NotExecuted || registry.Kind("piggy") == nil || set.Problems()["other"] == "" {
 		t.Errorf("with an app that cannot be loaded: %v, %v", err, set.Problems())
 	}
 }
@@ -88,9 +87,9 @@ func TestHugeManifestIsNotDecoded(t *testing.T) {
 
 func TestLimitOfApps(t *testing.T) {
 	t.Parallel()
-	registry, _ := entity.NewRegistry() // no kinds are valid
-	set, state := apps.NewSet(apps.Builder{NewRegistry: entity.NewRegistry}, registry, nil), &nodev1.MetaState{Apps: map[string]*nodev1.App{}}
-	rules := apps.Rules{Builder: set.Builder, Check: func(*nodev1.MetaState, *entity.Registry) error { return nil }}
+	registry, _ := model.NewRegistry() // no kinds are valid
+	set, state := apps.NewSet(apps.Builder{NewRegistry: model.NewRegistry}, registry, nil), &nodev1.MetaState{Apps: map[string]*nodev1.App{}}
+	rules := apps.Rules{Builder: set.Builder, Check: func(*nodev1.MetaState, *model.Registry) error { return nil }}
 	for _, c := range []struct {
 		deployed int
 		refusal  string

@@ -6,9 +6,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/actors/apps/schema"
-	"writ/actors/entity"
-	"writ/base/entityext"
 	"writ/base/fieldtype"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -27,7 +26,7 @@ func (v *Version) Replaces(current *nodev1.AppVersion) bool {
 
 // Judge reports what would change if the version, whose kinds the registry has, replaced the current one, if any.
 // It also returns the version as it is stored.
-func (v *Version) Judge(c schema.Cluster, registry *entity.Registry, current *nodev1.AppVersion) (*schema.Report, *nodev1.AppVersion, error) {
+func (v *Version) Judge(c schema.Cluster, registry *model.Registry, current *nodev1.AppVersion) (*schema.Report, *nodev1.AppVersion, error) {
 	if err := v.CheckFormat(c.Format); err != nil { // a dry run never reaches the meta leader, which checks it too
 		return nil, nil, err
 	}
@@ -58,7 +57,7 @@ func changedIndexes(from, to *nodev1.AppVersion) (changes []schema.Change) {
 	if unreadable != nil || err != nil {
 		return nil
 	}
-	before := map[string]*entity.Definition{}
+	before := map[string]*model.Definition{}
 	for _, kind := range was.Definitions {
 		before[kind.Definition().Name()] = kind.Definition()
 	}
@@ -70,7 +69,7 @@ func changedIndexes(from, to *nodev1.AppVersion) (changes []schema.Change) {
 		for _, name := range def.Indexes() {
 			old, isNew := before[def.Name()].IndexRevision(name)
 			if revision, _ := def.IndexRevision(name); isNew == nil && revision != old {
-				changes = append(changes, schema.Change{Subject: "kind " + def.Name(), Text: indexChange(name, entityext.Of(def).KeyedIndexes[name])})
+				changes = append(changes, schema.Change{Subject: "kind " + def.Name(), Text: indexChange(name, def.KeyedIndexes[name])})
 			}
 		}
 	}

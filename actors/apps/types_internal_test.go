@@ -9,9 +9,9 @@ import (
 
 	"writ/actors/apps/manifest"
 	"writ/actors/apps/schema"
-	"writ/actors/entity"
 	"writ/base/fieldtype"
 	"writ/base/format"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -73,8 +73,8 @@ func TestTypesOfAnOldDeploy(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	builder, state := Builder{NewRegistry: entity.NewRegistry}, &nodev1.MetaState{ActiveFormat: format.Max}
-	rules := Rules{builder, func(*nodev1.MetaState, *entity.Registry) error { return nil }}
+	builder, state := Builder{NewRegistry: model.NewRegistry}, &nodev1.MetaState{ActiveFormat: format.Max}
+	rules := Rules{builder, func(*nodev1.MetaState, *model.Registry) error { return nil }}
 	served, err := builder.Build()
 	check(err)
 	set := NewSet(builder, served, nil)

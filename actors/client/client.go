@@ -20,6 +20,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/credential"
+	"writ/base/model"
 	"writ/base/rpc"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding"
@@ -212,7 +213,7 @@ func checkUTF8(name, value string) error {
 
 func (c *Client) checkSize(req proto.Message) error {
 	if size := proto.Size(req); size > c.cfg.MessageMax {
-		over := entity.OverLimit("request", "client.MessageMax", size, c.cfg.MessageMax)
+		over := model.OverLimit("request", "client.MessageMax", size, c.cfg.MessageMax)
 		return &Error{Reason: string(over.Reason), Code: codes.InvalidArgument, Message: over.Message, Details: over.Details}
 	}
 	return nil

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
+	"writ/base/model"
 )
 
 // These are the reasons of an [Error]. docs/reference/errors.md describes each one.
@@ -177,7 +178,7 @@ func read(st *status.Status) answer {
 
 func rejected(st *status.Status, info *errdetails.ErrorInfo) *RejectedError {
 	r := &RejectedError{Code: st.Code(), Reason: info.GetReason(), Message: st.Message()}
-	if own := entity.OwnDetails(info.GetMetadata()); own != nil {
+	if own := model.OwnDetails(info.GetMetadata()); own != nil {
 		r.details = &own
 	}
 	// Ignore parse errors and leave the field zero, because the rejection is valid without these values.

@@ -5,12 +5,13 @@ import (
 	"go/doc"
 	"go/parser"
 	"go/token"
-	"os"
 	"path/filepath"
+	"reflect"
 	"regexp"
 	"slices"
-	"strings"
 	"testing"
+
+	"writ/actors/entity"
 )
 
 // exportedDocs returns the documentation of every exported name, with methods as "Type.Method".
@@ -48,24 +49,40 @@ func exportedDocs(t *testing.T) map[string]string {
 	return docs
 }
 
-// Every exported name is promised to users for good. The names in testdata/runtime-names.txt serve only
-// the runtime, and remain because releases have them. That list must not grow.
-func TestNoNewNamesForTheRuntime(t *testing.T) {
+// Every exported name is promised to users for good, so what serves only the runtime belongs in package model.
+func TestNoNamesForTheRuntime(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile("testdata/runtime-names.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	released, docs := strings.Fields(string(text)), exportedDocs(t)
-	for _, name := range released {
-		if !strings.Contains(docs[name], "\n\nDeprecated: Only Writ's runtime uses this.") {
-			t.Errorf("%s must stay, and be marked as deprecated", name)
+	forRuntime := regexp.MustCompile(`(?i)(for|by|only)\s+(the|Writ's)\s+runtime|internal\s+use|deprecated`)
+	for name, text := range exportedDocs(t) {
+		if forRuntime.MatchString(text) {
+			t.Errorf("%s is not for users: put it into package model", name)
 		}
 	}
-	forRuntime := regexp.MustCompile(`(?i)(for|by|only)\s+(the|Writ's)\s+runtime|internal\s+use`)
-	for name, text := range docs {
-		if forRuntime.MatchString(text) && !slices.Contains(released, name) {
-			t.Errorf("%s is not for users: put it into an internal package", name)
+}
+
+// "go doc" does not follow an alias. Definition, Handler and Registry list only the members that users may call.
+func TestAliasesListTheirMembers(t *testing.T) {
+	t.Parallel()
+	docs := exportedDocs(t)
+	for _, typ := range []reflect.Type{
+		reflect.TypeFor[entity.Address](), reflect.TypeFor[entity.Caller](), reflect.TypeFor[entity.CatchUp](),
+		reflect.TypeFor[entity.Code](), reflect.TypeFor[entity.Error](), reflect.TypeFor[entity.FieldError](),
+		reflect.TypeFor[entity.Reason](), reflect.TypeFor[entity.Ref](), reflect.TypeFor[entity.Rejection](),
+		reflect.TypeFor[entity.Timer](),
+	} {
+		var members []string
+		for method := range reflect.PointerTo(typ).Methods() {
+			members = append(members, method.Name)
+		}
+		if typ.Kind() == reflect.Struct {
+			for field := range typ.Fields() {
+				members = append(members, field.Name)
+			}
+		}
+		for _, name := range members {
+			if token.IsExported(name) && !regexp.MustCompile(`(?s)\n\nIts .*\b`+name+`\b`).MatchString(docs[typ.Name()]) {
+				t.Errorf("the comment of %s does not list %s", typ.Name(), name)
+			}
 		}
 	}
 }

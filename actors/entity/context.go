@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/base/entityext"
+	"writ/base/model"
 )
 
 // Context gives a handler information about the current call and lets it emit
@@ -22,98 +22,31 @@ import (
 //   - To act later: [Context.SetTimer], [Context.MoveTimer], [Context.CancelTimer] and [Context.ReplyLater].
 //   - To remove the entity: [Context.Delete].
 //   - For diagnostics: [Context.Log] and [Context.Traceparent].
-//
-// A handler must not call the methods that are marked as deprecated, such as Abort, Try and Timers.
-type Context struct {
-	self    Ref
-	source  Ref
-	caller  *Caller
-	now     time.Time
-	due     time.Time
-	emitted []Emission
-	timers  []TimerChange
-	stored  StoredReplies
-	deleted bool
-	contextPart
-	tables  Entries
-	entries changedEntries
-	failure error
-	rare    *rareChanges // nil until it is needed
-}
+type Context model.Run
 
-// rareChanges holds the results that few handlers produce. They are allocated separately to keep Context
-// small, because a Context is allocated for every message.
-type rareChanges struct {
-	logged      []slog.Record
-	replies     []ReplyChange
-	journaled   []JournalChange
-	traceparent string
-	saga        entityext.SagaRun
-	inSaga      sagaHandler
-}
+func (c *Context) run() *model.Run { return (*model.Run)(c) }
 
-func (c *Context) readRare() rareChanges {
-	if c.rare == nil {
-		return rareChanges{}
-	}
-	return *c.rare
-}
-
-func (c *Context) writeRare() *rareChanges {
-	if c.rare == nil {
-		c.rare = &rareChanges{}
-	}
-	return c.rare
-}
-
-// Emission is an event that a handler has emitted.
-//
-// Deprecated: Only Writ's runtime uses this.
-type Emission struct {
-	To    Ref
-	Event proto.Message
-	// Key is the idempotency key that was passed to [Context.EmitWithKey]. It is valid only if Keyed is set.
-	Key   string
-	Keyed bool
-	// Deadline and NewChain are those of [EmitOptions].
-	Deadline time.Time
-	NewChain bool
-}
-
-// NewContext returns the context for one call of a handler. The source is the emitter of the event being
-// handled, or zero for a command.
-//
-// Deprecated: Only Writ's runtime uses this.
-func NewContext(self, source Ref, now time.Time) *Context {
-	return &Context{self: self, source: source, now: now}
-}
-
-// Emitted returns the events emitted so far, in order.
-//
-// Deprecated: Only Writ's runtime uses this.
-func (c *Context) Emitted() []Emission { return c.emitted }
+func (c *Context) fail(err error) { c.run().Fail(err) }
 
 // Self names the entity that handles the message.
-func (c *Context) Self() Ref { return c.self }
+func (c *Context) Self() Ref { return c.run().Self() }
 
 // ID is the id of the entity that handles the message.
-func (c *Context) ID() string { return c.self.ID }
+func (c *Context) ID() string { return c.Self().ID }
 
 // Tenant is the entity's tenant. Events that the entity emits stay within that tenant.
-func (c *Context) Tenant() string { return c.self.Tenant }
+func (c *Context) Tenant() string { return c.Self().Tenant }
 
 // Source names the emitter of the event being handled. It is zero in a command.
-func (c *Context) Source() Ref { return c.source }
+func (c *Context) Source() Ref { return c.run().Source() }
 
 // Time is the leader's wall clock when work on the message began, UTC.
-func (c *Context) Time() time.Time { return c.now }
+func (c *Context) Time() time.Time { return c.run().Time() }
 
 // Emit sends an event to another entity, or to the entity itself. The event
 // commits together with the state and is applied by its destination once. The
 // message must not be changed afterwards.
-func (c *Context) Emit(to Address, event proto.Message) {
-	c.emitted = append(c.emitted, Emission{To: Ref{Tenant: c.self.Tenant, Kind: to.Kind, ID: to.ID}, Event: event})
-}
+func (c *Context) Emit(to Address, event proto.Message) { c.run().Emit(to, event) }
 
 // EmitWithKey is [Context.Emit] for an event that stands for one external
 // effect, such as the payment of an order. Sinks send the key, for example
@@ -125,8 +58,7 @@ func (c *Context) Emit(to Address, event proto.Message) {
 // receiver. Writ itself does not deduplicate by it. If the destination is an entity and the event leads to
 // calls to sinks, the keys of those calls are derived from this key.
 func (c *Context) EmitWithKey(to Address, event proto.Message, key string) {
-	c.Emit(to, event)
-	e := &c.emitted[len(c.emitted)-1]
+	e := c.run().Emit(to, event)
 	e.Key, e.Keyed = key, true
 }
 
@@ -145,8 +77,7 @@ type EmitOptions struct {
 
 // EmitWith is [Context.Emit] with options.
 func (c *Context) EmitWith(to Address, event proto.Message, options EmitOptions) {
-	c.Emit(to, event)
-	e := &c.emitted[len(c.emitted)-1]
+	e := c.run().Emit(to, event)
 	e.Key, e.Keyed, e.Deadline = options.Key, options.Key != "", options.Deadline
 	e.NewChain = options.NewChain
 }
@@ -156,11 +87,11 @@ func (c *Context) EmitWith(to Address, event proto.Message, options EmitOptions)
 // events and the deadlines of deferred replies can call it. Calling it in a query or in the fold of a read
 // model makes that handler fail.
 func (c *Context) Exists() bool {
-	existence := entityext.Of(c).Existence
-	if existence == entityext.Unknown {
+	existence := c.run().Env().Existence
+	if existence == model.Unknown {
 		c.fail(errors.New("only the handlers of commands, events and deadlines can call Exists"))
 	}
-	return existence == entityext.Present
+	return existence == model.Present
 }
 
 // Ignore returns the error with which an event's handler accepts the event without any effect:
@@ -172,14 +103,7 @@ func (c *Context) Exists() bool {
 // The event counts as applied, so its lane continues with the next event. The handler's changes, events and
 // timers are dropped, and an entity that does not exist is not created. Only an event's handler may return
 // this error; any other handler that returns it fails.
-func (c *Context) Ignore() error {
-	if c.source == (Ref{}) {
-		// Only an event can be ignored, and this handler is not handling one. Return a new error with the
-		// same text, which the runtime does not recognize as ErrIgnored and so treats as a failure.
-		return errors.New(entityext.ErrIgnored.Error())
-	}
-	return entityext.ErrIgnored
-}
+func (c *Context) Ignore() error { return c.run().Ignore() }
 
 // Delete deletes the entity. When the handler returns nil, the state, tables and
 // journals are removed and the timers are cancelled; the next message sees the kind's
@@ -189,12 +113,7 @@ func (c *Context) Ignore() error {
 //
 // While the entity has an open saga, the message is rejected with [SagaOpen] instead. A saga's last handler can
 // delete the entity, but that has no effect while another saga is open.
-func (c *Context) Delete() { c.deleted = true }
-
-// Deleted reports whether the handler has called [Context.Delete].
-//
-// Deprecated: Only Writ's runtime uses this.
-func (c *Context) Deleted() bool { return c.deleted }
+func (c *Context) Delete() { c.run().Delete() }
 
 // Reject returns the error with which a handler rejects a message. For a
 // command, the rejection is stored as its outcome. For an event, it counts as a
@@ -202,5 +121,50 @@ func (c *Context) Deleted() bool { return c.deleted }
 // an event for a business reason, accept it and emit a compensating event
 // instead.
 func (c *Context) Reject(code Code, reason, format string, args ...any) error {
-	return &Rejection{Code: code, Reason: reason, Message: fmt.Sprintf(format, args...)}
+	return model.Reject(code, reason, format, args...)
 }
+
+// RejectWith is like [Context.Reject], and adds details that are stored and replayed with the rejection.
+func (c *Context) RejectWith(details Details, code Code, reason, format string, args ...any) error {
+	return model.Reject(code, reason, format, args...).With(details)
+}
+
+// Invalid returns the error with which a handler refuses a malformed command or query; combine several with
+// [errors.Join]. Nothing is stored, so the corrected command can reuse the key. A key whose outcome is
+// already stored is replayed without calling the handler, even if validation has since become stricter.
+//
+// Use Invalid only for checks on the message itself. Use [Context.Reject] for checks that depend on state or
+// time. Invalid stores no outcome, so a delayed copy of the command could pass such a check later and be
+// executed.
+//
+// For an event or a timer, the error counts as a failure. If the command came from a source, the source lists
+// the error among its problems.
+func (c *Context) Invalid(field, format string, args ...any) error {
+	return &FieldError{Field: field, Problem: fmt.Sprintf(format, args...)}
+}
+
+// NotYet returns the error with which a handler asks for the message to be
+// retried after a delay, which is clamped to between 10 ms and 5 minutes.
+// Nothing is stored, and the idempotency key stays unused. The reason has the
+// same format as a rejection's; callers find it in the detail "waits_for".
+//
+// The Go client retries a command or query until its deadline. A timer is postponed. An event, or a command
+// from a Kafka or PostgreSQL source, waits and blocks its lane, so never wait for something that the same
+// sender sends later. NotYet never causes a timer or lane to be parked, however long the wait.
+func (c *Context) NotYet(pause time.Duration, reason, format string, args ...any) error {
+	return model.Postpone(pause, reason, fmt.Sprintf(format, args...))
+}
+
+// Caller returns the sender of the command being handled. In the handler of an event or a query, it returns
+// the zero value. For the emitter of an event, see [Context.Source].
+func (c *Context) Caller() Caller { return c.run().Caller() }
+
+// Log returns a logger for the handler. Its lines are written to the node's log when the handler's changes
+// commit. Each line also names the entity, its version, the command's key or the event's emitter, and the
+// trace. Nothing is written if the handler refuses or fails, or for a replay or a query. Lines are lost if
+// the leader fails just after the commit, so emit an event for anything that must not be lost.
+func (c *Context) Log() *slog.Logger { return c.run().Log() }
+
+// Traceparent returns the W3C traceparent of the command, event or timer that is being handled, or "" if it
+// is not traced. Use it for diagnostics only: a handler's decision must not depend on it.
+func (c *Context) Traceparent() string { return c.run().Traceparent() }

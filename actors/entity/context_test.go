@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/base/model"
 )
 
 func TestContextTellsWhoAndWhen(t *testing.T) {
@@ -13,7 +14,7 @@ func TestContextTellsWhoAndWhen(t *testing.T) {
 	self := entity.Ref{Tenant: "t", Kind: "counter", ID: "a"}
 	source := entity.Ref{Tenant: "t", Kind: "counter", ID: "b"}
 	now := time.Date(2026, 2, 28, 12, 0, 0, 0, time.UTC)
-	c := entity.NewContext(self, source, now)
+	c := (*entity.Context)(model.NewRun(self, source, now))
 	if c.Self() != self || c.ID() != "a" || c.Tenant() != "t" || c.Source() != source || !c.Time().Equal(now) {
 		t.Errorf("context says %v, %q, %q, %v, %v", c.Self(), c.ID(), c.Tenant(), c.Source(), c.Time())
 	}
@@ -21,14 +22,15 @@ func TestContextTellsWhoAndWhen(t *testing.T) {
 
 func TestEmissionsKeepOrderAndTenant(t *testing.T) {
 	t.Parallel()
-	c := entity.NewContext(entity.Ref{Tenant: "t", Kind: "counter", ID: "a"}, entity.Ref{}, time.Time{})
-	if len(c.Emitted()) != 0 {
-		t.Fatalf("a new context has emitted %v", c.Emitted())
+	run := model.NewRun(entity.Ref{Tenant: "t", Kind: "counter", ID: "a"}, entity.Ref{}, time.Time{})
+	if len(run.Emitted()) != 0 {
+		t.Fatalf("a new context has emitted %v", run.Emitted())
 	}
+	c := (*entity.Context)(run)
 	first, second := &event{Value: 1}, &event{Value: 2}
 	c.Emit(entity.To("counter", "b"), first)
 	c.Emit(entity.To("audit", "a/b"), second)
-	got := c.Emitted()
+	got := run.Emitted()
 	if len(got) != 2 || got[0].Event != first || got[1].Event != second {
 		t.Fatalf("emitted %v", got)
 	}
@@ -40,7 +42,7 @@ func TestEmissionsKeepOrderAndTenant(t *testing.T) {
 
 func TestRejectMakesARejection(t *testing.T) {
 	t.Parallel()
-	c := entity.NewContext(entity.Ref{}, entity.Ref{}, time.Time{})
+	c := new(entity.Context)
 	err := c.Reject(entity.NotFound, "NO_SUCH_SEAT", "row %d has no seat %q", 3, "F")
 	var r *entity.Rejection
 	if !errors.As(err, &r) {

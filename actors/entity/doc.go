@@ -1,5 +1,4 @@
-// Package entity is the API for writing entity kinds: states, commands, events, handlers and errors. It
-// imports nothing of the runtime, so every other package may import it.
+// Package entity is the API for writing entity kinds: states, commands, events, handlers and errors.
 //
 // Declare a kind with a [Name], and its messages with [NewCommand], [NewEvent] and [NewQuery]. The compiler
 // then checks the types in both handlers and callers:
@@ -21,8 +20,7 @@
 //		return k
 //	}
 //
-// [NewRegistry] checks all kinds of a node at start. The package's example is
-// this kind, complete and run as a test; actors/account is a whole domain.
+// [NewRegistry] checks all kinds of a node at start. Package account is a complete example.
 //
 // [NewKind], [Handle], [On] and [Read] do the same without declarations.
 // A [Table] holds data that is too large for a state, [Upgrade] converts stored states to a new message type,

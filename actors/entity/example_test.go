@@ -36,29 +36,10 @@ func PiggyBank() entity.Definer {
 	return k
 }
 
-// A kind is registered once, at start. This calls a handler bare, without the checks
-// of a node: for tests, use package entitytest.
+// A node checks its kinds once, at start. To run their handlers in a test, use package entitytest.
 func Example() {
-	registry, err := entity.NewRegistry(PiggyBank())
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	kind := registry.Kind("piggybank")
-	pig := entity.Ref{Tenant: "family", Kind: "piggybank", ID: "pig"}
-	state := kind.NewState()
-	for _, amount := range []int64{5, -1} {
-		c := entity.NewContext(pig, entity.Ref{}, time.Unix(0, 0))
-		reply, err := kind.Command("writ.account.v1.Deposit").Call(c, state, &accountv1.Deposit{AmountMinor: amount})
-		if err != nil {
-			fmt.Println("rejected:", err)
-			continue
-		}
-		fmt.Println("balance:", reply.(*accountv1.Balance).GetAmountMinor(), "events:", len(c.Emitted()))
-	}
-	// Output:
-	// balance: 5 events: 1
-	// rejected: NOTHING_IN_IT: -1 is no deposit
+	printKinds(PiggyBank())
+	// Output: piggybank [writ.account.v1.Deposit]
 }
 
 // printKinds checks kinds as a node does when it starts, and prints their commands.

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"writ/actors/entity"
+	"writ/base/model"
 )
 
 type (
@@ -218,7 +219,7 @@ func TestHandlersCall(t *testing.T) {
 		return s, nil
 	}, entity.AtLeastOnce())
 	d := k.Definition()
-	c := entity.NewContext(entity.Ref{}, entity.Ref{}, time.Time{})
+	c := model.NewRun(entity.Ref{}, entity.Ref{}, time.Time{})
 
 	s := d.NewState().(*state)
 	reply, err := d.Command("google.protobuf.UInt32Value").Call(c, s, &command{Value: 2})

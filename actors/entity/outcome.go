@@ -1,182 +1,94 @@
 package entity
 
-import (
-	"errors"
-	"fmt"
-	"strconv"
-	"time"
-)
+import "writ/base/model"
 
 // Code is the status code of a rejection. The values are those of
 // google.rpc.Code; a handler can choose only these five.
-type Code uint32
+//
+// Its method Valid reports whether a handler may reject with it.
+type Code = model.Code
 
 // Codes that a handler may reject with.
 const (
-	NotFound           Code = 5
-	AlreadyExists      Code = 6
-	PermissionDenied   Code = 7
-	FailedPrecondition Code = 9
-	OutOfRange         Code = 11
+	NotFound           Code = model.NotFound
+	AlreadyExists      Code = model.AlreadyExists
+	PermissionDenied   Code = model.PermissionDenied
+	FailedPrecondition Code = model.FailedPrecondition
+	OutOfRange         Code = model.OutOfRange
 )
-
-// Valid reports whether a handler may reject with c.
-func (c Code) Valid() bool {
-	switch c {
-	case NotFound, AlreadyExists, PermissionDenied, FailedPrecondition, OutOfRange:
-		return true
-	}
-	return false
-}
 
 // Rejection is a handler's final refusal of a command, which then has no effect. It is stored under the
 // command's key and replayed verbatim. Make it with [Context.Reject].
 //
+// Its fields are Code, Reason and Message. The reason is machine-readable: capital letters, digits and underscores.
+// Its methods are Error, Details, which returns the details of [Context.RejectWith], and With, which returns a copy
+// that has other details.
+//
 //nolint:errname // a rejection is an outcome; it is an error only on its way out of a handler
-type Rejection struct {
-	Code Code
-	// Reason is machine-readable: capital letters, digits and underscores.
-	Reason string
-	// Message is human-readable.
-	Message string
-
-	// details is a pointer so that the struct stays comparable, because programs compare rejections with ==.
-	details *Details
-}
-
-// Details returns the details that were passed to [Context.RejectWith], or nil.
-func (r *Rejection) Details() Details {
-	if r.details == nil {
-		return nil
-	}
-	return *r.details
-}
-
-// With returns a copy of r that has these details.
-func (r *Rejection) With(details Details) *Rejection {
-	with := &Rejection{Code: r.Code, Reason: r.Reason, Message: r.Message}
-	if len(details) > 0 {
-		with.details = &details
-	}
-	return with
-}
-
-func (r *Rejection) Error() string { return r.Reason + ": " + r.Message }
+type Rejection = model.Rejection
 
 // Reason says why a call failed with an [Error], as opposed to getting the command's reply or rejection. The
 // gateway maps each reason to one gRPC status (docs/reference/errors.md has the table).
-type Reason string
+type Reason = model.Reason
 
 // Reasons, grouped by what they say about execution.
 const (
 	// Definitely not executed; fix the call.
-	Invalid         Reason = "INVALID"
-	TooLarge        Reason = "TOO_LARGE"
-	KeyReused       Reason = "KEY_REUSED"
-	VersionMismatch Reason = "VERSION_MISMATCH"
-	Cancelled       Reason = "CANCELLED"
-	Unauthenticated Reason = "UNAUTHENTICATED"
-	Denied          Reason = "DENIED"
-	HandlerPanic    Reason = "HANDLER_PANIC"
+	Invalid         Reason = model.Invalid
+	TooLarge        Reason = model.TooLarge
+	KeyReused       Reason = model.KeyReused
+	VersionMismatch Reason = model.VersionMismatch
+	Cancelled       Reason = model.Cancelled
+	Unauthenticated Reason = model.Unauthenticated
+	Denied          Reason = model.Denied
+	HandlerPanic    Reason = model.HandlerPanic
 
 	// Definitely not executed by this call; retry later with the same key.
-	NotExecuted Reason = "NOT_EXECUTED"
-	Overloaded  Reason = "OVERLOADED"
-	NotYet      Reason = "NOT_YET"
+	NotExecuted Reason = model.NotExecuted
+	Overloaded  Reason = model.Overloaded
+	NotYet      Reason = model.NotYet
 
 	// The command is still in progress, so it has no outcome yet.
-	InFlight Reason = "IN_FLIGHT"
+	InFlight Reason = model.InFlight
 
 	// The outcome is unknown; a retry is safe only with the same key.
-	OutcomeUnknown Reason = "OUTCOME_UNKNOWN"
-	Expired        Reason = "EXPIRED"
+	OutcomeUnknown Reason = model.OutcomeUnknown
+	Expired        Reason = model.Expired
 )
 
 // Error is a failure that is not a stored outcome of the command. All layers
 // pass it on as this type; inspect it with [ReasonOf].
-type Error struct {
-	Reason  Reason
-	Message string
-	// RetryAfter is a hint; 0 means none.
-	RetryAfter time.Duration
-	// Details are short machine-readable values, such as "limit", "max", "size"
-	// and "field".
-	Details map[string]string
-}
-
-func (e *Error) Error() string { return string(e.Reason) + ": " + e.Message }
+//
+// Its fields are Reason, Message, the hint RetryAfter, and Details, which has short machine-readable values by name.
+// Its methods are Error, With, which adds a detail, and Retry, which sets the hint.
+type Error = model.Error
 
 // Errorf makes an error with a formatted message.
 func Errorf(reason Reason, format string, args ...any) *Error {
-	return &Error{Reason: reason, Message: fmt.Sprintf(format, args...)}
-}
-
-// maxLimit is the largest value that can be configured for any limit (see CheckLimit). It is small enough
-// that sums of limits and sizes cannot overflow.
-const maxLimit = 1 << 40
-
-// CheckLimit validates the configured value of a limit. name is the limit's name as listed in
-// docs/reference/limits.md, and appears in the error.
-//
-// Deprecated: Only Writ's runtime uses this.
-func CheckLimit(name string, value int64) error {
-	switch {
-	case value <= 0:
-		return fmt.Errorf("limit %s must be positive, is %d", name, value)
-	case value > maxLimit:
-		return fmt.Errorf("limit %s must be at most %d, is %d", name, int64(maxLimit), value)
-	}
-	return nil
-}
-
-// OverLimit returns the error for something that exceeds a size limit. All such errors are created here so
-// that they have the same details: "limit" (the name in docs/reference/limits.md), "max" and "size".
-//
-// Deprecated: Only Writ's runtime uses this.
-func OverLimit(what, limit string, size, maximum int) *Error {
-	return overLimit("the %s has %d bytes, limit %s is %d", what, limit, size, maximum)
-}
-
-// TooMany is like [OverLimit], but for a limit on a count.
-//
-// Deprecated: Only Writ's runtime uses this.
-func TooMany(what, limit string, number, maximum int) *Error {
-	return overLimit("too many %s: %d, limit %s is %d", what, limit, number, maximum)
-}
-
-func overLimit(format, what, limit string, size, maximum int) *Error {
-	return Errorf(TooLarge, format, what, size, limit, maximum).
-		With("limit", limit).With("max", strconv.Itoa(maximum)).With("size", strconv.Itoa(size))
-}
-
-// Overload returns the error for work that is refused because a capacity limit is currently reached. Its
-// details are "limit" (the name in docs/reference/limits.md) and "max".
-//
-// Deprecated: Only Writ's runtime uses this.
-func Overload(limit string, maximum int64, format string, args ...any) *Error {
-	return Errorf(Overloaded, format+" (limit %s is %d): retry later with the same key", append(args, limit, maximum)...).
-		With("limit", limit).With("max", strconv.FormatInt(maximum, 10))
-}
-
-// With returns e with one more detail.
-func (e *Error) With(name, value string) *Error {
-	if e.Details == nil {
-		e.Details = make(map[string]string, 2)
-	}
-	e.Details[name] = value
-	return e
-}
-
-// Retry returns e with a hint of when to try again.
-func (e *Error) Retry(after time.Duration) *Error {
-	e.RetryAfter = after
-	return e
+	return model.Errorf(reason, format, args...)
 }
 
 // ReasonOf returns the reason of an error, or "" if it has none.
-func ReasonOf(err error) Reason {
-	if e, ok := errors.AsType[*Error](err); ok {
-		return e.Reason
-	}
-	return ""
-}
+func ReasonOf(err error) Reason { return model.ReasonOf(err) }
+
+// Details are machine-readable information about a rejection. There can be at most 8, each named by 1 to 24
+// lowercase letters, digits and underscores. The names "outcome", "version" and "accepted_at" are reserved.
+// Details are sent in gRPC trailers, so each value is truncated to 480 bytes divided by the number of
+// details.
+type Details = map[string]string
+
+// FieldError says what is wrong with one field of a message. See [Context.Invalid].
+//
+// Its fields are Field, a path such as "lines[2].sku", and Problem. Its method Error joins them.
+type FieldError = model.FieldError
+
+// FieldDetail is the prefix of the keys in Error.Details that describe invalid fields, as in
+// "field.lines[2].sku".
+const FieldDetail = model.FieldDetail
+
+// Fields finds all field errors that an error wraps or joins, in order.
+func Fields(err error) (fields []*FieldError) { return model.Fields(err) }
+
+// WaitsFor is a key in the Error.Details of a NOT_YET error. Its value is the reason that the handler
+// passed to [Context.NotYet].
+const WaitsFor = model.WaitsFor

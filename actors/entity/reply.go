@@ -1,39 +1,35 @@
 package entity
 
 import (
-	"crypto/sha256"
-	"encoding/binary"
-	"encoding/hex"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/base/entityext"
 	"writ/base/fieldtype"
+	"writ/base/model"
 )
 
 // MaxReplyDelay is the longest time that [Context.ReplyLater] accepts.
-const MaxReplyDelay = 24 * time.Hour
+const MaxReplyDelay = model.MaxReplyDelay
 
 // These are the reasons with which Writ rejects a deferred command that has no fallback reply. Unlike other
 // rejections, they do not mean that the command had no effect: the work that it began may continue.
 const (
 	// ReplyTimeout means that the deadline has passed.
-	ReplyTimeout = "REPLY_TIMEOUT"
+	ReplyTimeout = model.ReplyTimeout
 	// ReplyAbandoned means that the entity was deleted while the reply was still pending, or that an operator
 	// has abandoned the command's saga or skipped one of its undos.
-	ReplyAbandoned = "REPLY_ABANDONED"
+	ReplyAbandoned = model.ReplyAbandoned
 )
 
 // Unfinished reports whether a rejection's reason is [ReplyTimeout] or [ReplyAbandoned].
-func Unfinished(reason string) bool { return reason == ReplyTimeout || reason == ReplyAbandoned }
+func Unfinished(reason string) bool { return model.Unfinished(reason) }
 
 // PendingUntil is the name of an error detail that holds the deadline of a deferred reply, in RFC 3339
 // format. An error has this detail if the command is committed and its reply is still pending.
-const PendingUntil = "pending_until"
+const PendingUntil = model.PendingUntil
 
 // ReplyLater defers the reply to the command being handled, for at most the given time. It always
 // returns nil, so that a handler can end with it:
@@ -50,7 +46,7 @@ const PendingUntil = "pending_until"
 //
 // A client's command that is [AtLeastOnce] cannot be deferred, since a retry could not find it.
 func (c *Context) ReplyLater(within time.Duration) error {
-	c.writeRare().replies = append(c.Replies(), ReplyChange{Within: within})
+	c.run().AddReply(model.ReplyChange{Within: within})
 	return nil
 }
 
@@ -87,30 +83,19 @@ func (Command[S, C, R]) AllPending(c *Context) []*Pending[C, R] { return pending
 // eventually parked like any other timer that fails.
 func (d Command[S, C, R]) OnDeadline(k *Kind[S], fn func(*Context, S, *Pending[C, R]) error) {
 	var zero C
-	name := proto.MessageName(zero)
-	if k.def.registered.Load() {
-		panic(fmt.Sprintf("entity: the deadline of %s is defined after kind %q was registered: define all of a kind before NewRegistry", name, k.def.name))
-	}
 	d.belongs(k, zero)
-	switch command := k.def.commands[name]; {
-	case command == nil:
-		k.def.wrong("the deadline of %s is defined without the command: call Handle before OnDeadline", name)
-	case fn == nil:
-		k.def.wrong("the handler of the deadline of %s is nil", name)
-	case entityext.Of(command).Deadline != nil:
-		k.def.wrong("the deadline of %s is defined twice", name)
-	default:
-		entityext.Of(command).Deadline = &Handler{Type: command.Type, call: func(c *Context, s, _ proto.Message) (proto.Message, error) {
-			return nil, fn(c, s.(S), d.Pending(c))
-		}}
-	}
+	k.def.AddDeadline(proto.MessageName(zero), fn == nil, func(r *model.Run, s, _ proto.Message) (proto.Message, error) {
+		c := (*Context)(r)
+		return nil, fn(c, s.(S), d.Pending(c))
+	})
 }
 
 func pending[C, R proto.Message](c *Context, all bool) (list []*Pending[C, R]) {
-	if c.stored == nil {
+	stored := c.run().StoredReplies()
+	if stored == nil {
 		return nil
 	}
-	found, err := c.stored.Find(all)
+	found, err := stored.Find(all)
 	if err != nil {
 		c.fail(err)
 	}
@@ -127,12 +112,12 @@ func pending[C, R proto.Message](c *Context, all bool) (list []*Pending[C, R]) {
 // storedCommand decodes a command that an earlier handler has left unfinished.
 func storedCommand[C proto.Message](c *Context, data []byte) C {
 	var zero C
-	command := messageType(zero).New().Interface()
+	command := model.TypeOf(zero).New().Interface()
 	if err := proto.Unmarshal(data, command); err != nil {
 		c.fail(fmt.Errorf("the deferred command %s: %w", proto.MessageName(zero), err))
 	}
-	if path, found := DropReserved(command); found {
-		switch known, err := entityext.Of(c).DropRemoved(c.self.Kind, command); {
+	if path, found := model.DropReserved(command); found {
+		switch known, err := c.run().Env().DropRemoved(c.Self().Kind, command); {
 		case err != nil:
 			c.fail(err)
 		case !known: // a newer binary deferred it
@@ -152,7 +137,7 @@ func (p *Pending[C, R]) Command() (command C) {
 }
 
 // Reply completes the command with a copy of the reply.
-func (p *Pending[C, R]) Reply(reply R) { p.complete(ReplyChange{Reply: proto.Clone(reply)}) }
+func (p *Pending[C, R]) Reply(reply R) { p.complete(model.ReplyChange{Reply: proto.Clone(reply)}) }
 
 // Reject completes the command with a rejection. It undoes nothing: the handler must compensate
 // for whatever the command has changed so far.
@@ -162,139 +147,27 @@ func (p *Pending[C, R]) Reject(code Code, reason, format string, args ...any) {
 
 // RejectWith is [Pending.Reject] with details.
 func (p *Pending[C, R]) RejectWith(details Details, code Code, reason, format string, args ...any) {
-	p.complete(ReplyChange{Rejection: (&Rejection{Code: code, Reason: reason, Message: fmt.Sprintf(format, args...)}).With(details)})
+	p.complete(model.ReplyChange{Rejection: model.Reject(code, reason, format, args...).With(details)})
 }
 
-func (p *Pending[C, R]) complete(change ReplyChange) {
+func (p *Pending[C, R]) complete(change model.ReplyChange) {
 	if p != nil && !p.c.completed(p.name) {
 		change.Name = p.name
-		p.c.writeRare().replies = append(p.c.Replies(), change)
+		p.c.run().AddReply(change)
 	}
 }
 
 func (c *Context) completed(name string) bool {
-	return slices.ContainsFunc(c.Replies(), func(r ReplyChange) bool { return r.Name == name })
-}
-
-// ReplyChange describes a reply that a handler has deferred or completed.
-//
-// Deprecated: Only Writ's runtime uses this.
-type ReplyChange struct {
-	// Name identifies the pending reply that this change completes, by the name of the timer that holds it.
-	// Name is empty if the change defers a reply instead.
-	Name string
-	// Reply is the completed reply, or the fallback reply of a deferral.
-	Reply     proto.Message
-	Rejection *Rejection
-
-	// The remaining fields are set only if the change defers a reply. Within is the time until the reply's
-	// deadline. Command is the deferred command, or nil if a handler of an event tried to defer a reply.
-	Within  time.Duration
-	Command proto.Message
-	// If the command arrived wrapped in an event (see [Registry.Carry]), Carrier is that event and
-	// CarriedFrom is its emitter.
-	Carrier     proto.Message
-	CarriedFrom Ref
-}
-
-// StoredReply is a pending reply with its encoded command.
-//
-// Deprecated: Only Writ's runtime uses this.
-type StoredReply struct {
-	Name, Type string
-	Data       []byte
-}
-
-// StoredReplies gives access to the pending replies of one entity.
-//
-// Deprecated: Only Writ's runtime uses this.
-type StoredReplies interface {
-	// Find returns the pending replies, oldest first. If the parameter "all" is false, it returns only the
-	// one whose command caused the current message.
-	Find(all bool) ([]StoredReply, error)
-}
-
-// SetReplies sets the pending replies that the handler can find. By default there are none.
-//
-// Deprecated: Only Writ's runtime uses this.
-func (c *Context) SetReplies(stored StoredReplies) { c.stored = stored }
-
-// Replies returns the handler's changes to replies, in order.
-//
-// Deprecated: Only Writ's runtime uses this.
-func (c *Context) Replies() []ReplyChange { return c.readRare().replies }
-
-// deferral returns the ReplyChange by which the handler has deferred the current command's reply, or nil if
-// it has not deferred it.
-func (c *Context) deferral() *ReplyChange {
-	if c == nil || c.rare == nil { // a query needs no context
-		return nil
-	}
-	for i := range c.rare.replies {
-		if c.rare.replies[i].Name == "" {
-			return &c.rare.replies[i]
-		}
-	}
-	return nil
-}
-
-// DeferCarried is called after [Context.Try] has run a command that arrived wrapped in the given event (see
-// [Registry.Carry]). It reports whether the command deferred its reply. If so, it saves the event, so that
-// [Registry.Report] can later tell the command's sender the outcome.
-//
-// Deprecated: Only Writ's runtime uses this.
-func (c *Context) DeferCarried(event proto.Message) bool {
-	d := c.deferral()
-	if d != nil {
-		d.Carrier, d.CarriedFrom = event, c.source
-	}
-	return d != nil
-}
-
-// SetReport sets the function that [Registry.Report] calls. Call it before the registry is used.
-//
-// Deprecated: Only Writ's runtime uses this.
-func (r *Registry) SetReport(fn func(carrier proto.Message, rejection *Rejection) proto.Message) {
-	r.report = fn
-}
-
-// Report builds the event that tells a command's sender the outcome of its deferred reply, if the command
-// arrived wrapped in an event. carrier is that wrapping event, and rejection is nil if the command succeeded.
-// Report returns nil if the sender does not need to be told.
-//
-// Deprecated: Only Writ's runtime uses this.
-func (r *Registry) Report(carrier proto.Message, rejection *Rejection) proto.Message {
-	if r.report == nil {
-		return nil
-	}
-	return r.report(carrier, rejection)
+	return slices.ContainsFunc(c.run().Replies(), func(r model.ReplyChange) bool { return r.Name == name })
 }
 
 const (
 	// ReplyPrefix is the name prefix of the timers that hold pending replies.
-	ReplyPrefix = "writ.reply/"
+	ReplyPrefix = model.ReplyPrefix
 	// ReplyTimerLength is the length of the name of a timer that holds a pending reply.
-	ReplyTimerLength = len(ReplyPrefix) + 2*replyHashBytes
-
-	replyHashBytes = 16
+	ReplyTimerLength = model.ReplyTimerLength
 )
-
-// ReplyTimer returns the name of the timer that holds the pending reply for a key. These names are stored, so
-// the hash must never change.
-//
-// Deprecated: Only Writ's runtime uses this.
-func ReplyTimer(commandType, key string) string {
-	sum := sha256.Sum256(append(append(binary.AppendUvarint(nil, uint64(len(commandType))), commandType...), key...))
-	return ReplyPrefix + hex.EncodeToString(sum[:replyHashBytes])
-}
-
-// IsReplyTimer reports whether a timer holds a pending reply.
-//
-// Deprecated: Only Writ's runtime uses this.
-func IsReplyTimer(name string) bool {
-	return len(name) == ReplyTimerLength && strings.HasPrefix(name, ReplyPrefix)
-}
 
 // FirstOutcome is the name of a detail of [KeyReused]. It says what became of the key's first command:
 // "executed", "rejected" or "unknown".
-const FirstOutcome = "first_outcome"
+const FirstOutcome = model.FirstOutcome

@@ -6,10 +6,9 @@ import (
 	"sync/atomic"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/base/entityext"
 	"writ/base/fieldtype"
+	"writ/base/model"
 	appv1 "writ/proto/writ/app/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
@@ -18,12 +17,12 @@ import (
 // [Denied] and [TooLarge].
 const (
 	// RequestExpired means that the request's deadline came first.
-	RequestExpired = "REQUEST_EXPIRED"
+	RequestExpired = model.RequestExpired
 	// RequestSkipped means that an operator has skipped the request, given it up, or settled it as failed.
-	RequestSkipped = "REQUEST_SKIPPED"
+	RequestSkipped = model.RequestSkipped
 	// RequestDeclined means that a sink has declined a saga's request without naming a reason. The detail "status"
 	// holds the receiver's status, if there is one.
-	RequestDeclined = "REQUEST_DECLINED"
+	RequestDeclined = model.RequestDeclined
 )
 
 // Requester declares that a kind with state S sends the command C to other entities, and handles their answers
@@ -50,8 +49,8 @@ func (d Requester[S, C, R]) Emit(c *Context, id string, command C) {
 
 // EmitWith is like Emit, with a deadline or a key.
 func (d Requester[S, C, R]) EmitWith(c *Context, id string, command C, options EmitOptions) {
-	if c.self.Kind != d.Kind() || !d.attached.Load() {
-		c.fail(fmt.Errorf("kind %q requests %s, but has no handler for the answer: call NewRequester and OnAnswer for this kind", c.self.Kind, proto.MessageName(command)))
+	if c.Self().Kind != d.Kind() || !d.attached.Load() {
+		c.fail(fmt.Errorf("kind %q requests %s, but has no handler for the answer: call NewRequester and OnAnswer for this kind", c.Self().Kind, proto.MessageName(command)))
 	}
 	c.EmitWith(To(d.to, id), command, options)
 }
@@ -61,23 +60,24 @@ func (d Requester[S, C, R]) EmitWith(c *Context, id string, command C, options E
 func (d Requester[S, C, R]) OnAnswer(k *Kind[S], fn func(*Context, S, Answer[C, R]) error) {
 	var command C
 	var reply R
-	k.def.mustBeOpen("a request to " + d.to)
+	k.def.MustBeOpen("a request to %s", d.to)
 	d.belongs(k, command)
-	if fn == nil || !linked(messageType(command)) || !linked(messageType(reply)) {
-		k.def.wrong("a request to kind %q needs a handler, and a command and a reply that are generated messages", d.to)
+	if fn == nil || !model.Linked(model.TypeOf(command)) || !model.Linked(model.TypeOf(reply)) {
+		k.def.Wrong("a request to kind %q needs a handler, and a command and a reply that are generated messages", d.to)
 		return
 	}
 	d.attached.Store(true)
-	declared := &appv1.Request{Kind: d.to, Command: nameOf(messageType(command)), Reply: nameOf(messageType(reply)), Unknown: appv1.Request_PARK}
-	k.def.addRequest(declared, func(c *Context, s proto.Message, raw *sinkv1.Answer) error {
+	declared := &appv1.Request{Kind: d.to, Command: model.NameOf(model.TypeOf(command)), Reply: model.NameOf(model.TypeOf(reply)), Unknown: appv1.Request_PARK}
+	k.def.AddRequest(declared, func(r *model.Run, s proto.Message, raw *sinkv1.Answer) error {
+		c := (*Context)(r)
 		a := Answer[C, R]{Expired: raw.GetExpired()}
 		if !raw.GetTaken() {
 			a.Declined = (&Rejection{Code: Code(raw.GetCode()), Reason: raw.GetReason(), Message: raw.GetMessage()}).With(raw.GetDetails())
 		}
-		a.Request, a.Reply = messageType(command).New().Interface().(C), messageType(reply).New().Interface().(R)
-		data, err := entityext.ReplyAs(declared.GetReply(), raw.GetReplyType(), raw.GetBody())
+		a.Request, a.Reply = model.TypeOf(command).New().Interface().(C), model.TypeOf(reply).New().Interface().(R)
+		data, err := model.ReplyAs(declared.GetReply(), raw.GetReplyType(), raw.GetBody())
 		if err = cmp.Or(err, decodeKnown(raw.GetEvent().GetValue(), a.Request), decodeKnown(data, a.Reply)); err != nil {
-			return c.Reject(FailedPrecondition, "UNREADABLE_ANSWER", "the answer of %v cannot be read: %v", c.source, err)
+			return c.Reject(FailedPrecondition, "UNREADABLE_ANSWER", "the answer of %v cannot be read: %v", c.Source(), err)
 		}
 		return fn(c, s.(S), a)
 	})
@@ -95,42 +95,15 @@ type UnknownAnswer[C proto.Message] struct {
 // outcome parks its lane. Call it after [Requester.OnAnswer].
 func (d Requester[S, C, R]) OnUnknown(k *Kind[S], fn func(*Context, S, UnknownAnswer[C]) error) {
 	var command C
-	k.def.mustBeOpen("a request to " + d.to)
-	call := sinkCall{d.to, proto.MessageName(command)}
-	if earlier, answered := k.def.unknowns[call]; fn == nil || !answered || earlier != nil {
-		k.def.wrong("the unknown outcomes of request %s need one handler, which is defined after OnAnswer", call.request)
-		return
-	}
-	entityext.FindRequest(entityext.Of(k.def).Requests, d.to, string(call.request)).Unknown = appv1.Request_HANDLE
-	k.def.unknowns[call] = func(c *Context, s proto.Message, raw *sinkv1.Answer) error {
-		a := UnknownAnswer[C]{messageType(command).New().Interface().(C), raw.GetReason(), raw.GetMessage()}
+	k.def.MustBeOpen("a request to %s", d.to)
+	k.def.AddUnknown(d.to, string(proto.MessageName(command)), fn == nil, func(r *model.Run, s proto.Message, raw *sinkv1.Answer) error {
+		c := (*Context)(r)
+		a := UnknownAnswer[C]{model.TypeOf(command).New().Interface().(C), raw.GetReason(), raw.GetMessage()}
 		if err := decodeKnown(raw.GetEvent().GetValue(), a.Request); err != nil {
-			return c.Reject(FailedPrecondition, "UNREADABLE_ANSWER", "the answer of %v cannot be read: %v", c.source, err)
+			return c.Reject(FailedPrecondition, "UNREADABLE_ANSWER", "the answer of %v cannot be read: %v", c.Source(), err)
 		}
 		return fn(c, s.(S), a)
-	}
-}
-
-// addRequest records a request and the handler of its answers. That handler also gets unknown outcomes, unless the
-// declaration parks them.
-func (d *Definition) addRequest(r *appv1.Request, answer answerFunc) {
-	if !validKindName(r.GetKind()) {
-		d.wrong("request %s goes to %.64q, which is not the name of a kind", r.GetCommand(), r.GetKind())
-	}
-	entityext.Of(d).Requests = append(entityext.Of(d).Requests, r)
-	call := sinkCall{r.GetKind(), protoreflect.FullName(r.GetCommand())}
-	d.onAnswer("kind", call, answer)
-	d.unknowns[call] = answer
-	if r.GetUnknown() == appv1.Request_PARK {
-		d.unknowns[call] = nil
-	}
-}
-
-// mustBeOpen panics if the kind is registered, because its definition is then read without a lock.
-func (d *Definition) mustBeOpen(what string) {
-	if d.registered.Load() {
-		panic(fmt.Sprintf("entity: %s is defined after kind %q was registered: define all of a kind before NewRegistry", what, d.name))
-	}
+	})
 }
 
 // decodeKnown decodes the fields that m has, as a client reads a reply.

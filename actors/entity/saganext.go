@@ -6,18 +6,18 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"writ/base/entityext"
+	"writ/base/model"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
 // Next is the result of a saga's step, and says what happens next. Make it with [Request.Then], [All], [Sleep],
 // [Wait] or [Saga.Finish].
 type Next struct {
-	next  entityext.Next
+	next  model.Next
 	steps []namedStep // the handlers that it names
 }
 
-func newNext(next entityext.Next, then namedStep) *Next {
+func newNext(next model.Next, then namedStep) *Next {
 	next.Then = then.name
 	return &Next{next, []namedStep{then}}
 }
@@ -50,33 +50,33 @@ type StepOf[I any] interface{ asStep(*I) namedStep }
 type UndoOf[R proto.Message] interface{ asUndo(*R) namedStep }
 
 // AnyRequest is a [Request] with any reply.
-type AnyRequest interface{ untyped() *entityext.Request }
+type AnyRequest interface{ untyped() *model.Request }
 
 // Request is a saga's request to an entity or a sink, whose reply is R. It is sent only if a step returns it. Unless
 // it is an undo or a query, it needs exactly one of [Request.Undo], [Request.UndoWith], [Request.UndoAnyway],
 // [Request.OwnUndos], [Request.Harmless] and [Request.Irreversible].
 type Request[R proto.Message] struct {
-	request entityext.Request
+	request model.Request
 	undo    namedStep
 }
 
 // Request returns a saga's request for the command, to the entity with the given id.
 func (d Command[S, C, R]) Request(id string, command C) Request[R] {
-	return Request[R]{request: entityext.Request{Kind: d.Kind(), ID: id, Message: command}}
+	return Request[R]{request: model.Request{Kind: d.Kind(), ID: id, Message: command}}
 }
 
 // Request returns a saga's request for the query, to the entity with the given id. It is a linearizable read that needs
 // no undo. It can overtake the events that were sent to that entity before.
 func (d Query[S, Q, R]) Request(id string, query Q) Request[R] {
-	return Request[R]{request: entityext.Request{Kind: d.Kind(), ID: id, Message: query, Query: true}}
+	return Request[R]{request: model.Request{Kind: d.Kind(), ID: id, Message: query, Query: true}}
 }
 
 // Request returns a saga's request to the sink. The id is as in [Sink.Emit].
 func (d Sink[S, Q, A]) Request(id string, request Q) Request[A] {
-	return Request[A]{request: entityext.Request{Kind: d.name, ID: id, Message: request}}
+	return Request[A]{request: model.Request{Kind: d.name, ID: id, Message: request}}
 }
 
-func (r Request[R]) untyped() *entityext.Request { return &r.request }
+func (r Request[R]) untyped() *model.Request { return &r.request }
 
 // Undo names the request that Writ sends if this one has taken effect and the saga is undone.
 func (r Request[R]) Undo(undo AnyRequest) Request[R] {
@@ -147,7 +147,7 @@ func (r Request[R]) Any() Request[proto.Message] { return Request[proto.Message]
 
 // Then sends the request, and passes its reply to a step.
 func (r Request[R]) Then(step StepOf[R]) *Next {
-	return r.addTo(newNext(entityext.Next{}, step.asStep(nil)))
+	return r.addTo(newNext(model.Next{}, step.asStep(nil)))
 }
 
 func (r Request[R]) addTo(n *Next) *Next {
@@ -160,7 +160,7 @@ func (r Request[R]) addTo(n *Next) *Next {
 
 // All sends several requests at once, and passes their replies to a step, in the same order. See [NewJoin].
 func All[R proto.Message](requests []Request[R], then StepOf[[]R]) *Next {
-	n := newNext(entityext.Next{}, then.asStep(nil))
+	n := newNext(model.Next{}, then.asStep(nil))
 	for _, r := range requests {
 		r.addTo(n)
 	}
@@ -169,11 +169,11 @@ func All[R proto.Message](requests []Request[R], then StepOf[[]R]) *Next {
 
 // Sleep runs a step after d.
 func Sleep(d time.Duration, then StepOf[*emptypb.Empty]) *Next {
-	return newNext(entityext.Next{Action: recordv1.SagaStep_SLEEP, Duration: d}, then.asStep(nil))
+	return newNext(model.Next{Action: recordv1.SagaStep_SLEEP, Duration: d}, then.asStep(nil))
 }
 
 // Wait runs a step when a handler calls its [Step.Signal], or at once if one already has. After the timeout, the wait
 // is refused with [WaitTimeout]. With a timeout of 0, only the saga's deadline applies.
 func Wait[S, M proto.Message](timeout time.Duration, then Step[S, M]) *Next {
-	return newNext(entityext.Next{Action: recordv1.SagaStep_WAIT, Duration: timeout}, then.asStep(nil))
+	return newNext(model.Next{Action: recordv1.SagaStep_WAIT, Duration: timeout}, then.asStep(nil))
 }

@@ -7,11 +7,11 @@ import (
 	"sync/atomic"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/base/commandjson"
-	"writ/base/entityext"
 	"writ/base/fieldtype"
+	"writ/base/model"
+	appv1 "writ/proto/writ/app/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
@@ -55,7 +55,7 @@ func (d Sink[S, Q, A]) Name() string { return d.name }
 
 // MaxAnsweredRequest is the maximum size in bytes of a request whose answer goes to a [Sink.OnAnswer]
 // handler. The limit exists because the answer includes a copy of the request.
-const MaxAnsweredRequest = 64 << 10
+const MaxAnsweredRequest = model.MaxAnsweredRequest
 
 // Emit sends a request to the sink, as [Context.Emit] sends an event. The id names the destination within the
 // sink, and is usually the emitter's own id. An emitter's requests with the same id are sent in order.
@@ -83,12 +83,12 @@ func (d Sink[S, Q, A]) EmitWith(c *Context, id string, request Q, options EmitOp
 // the request must not exceed [MaxAnsweredRequest].
 func (d Sink[S, Q, A]) admit(c *Context, request Q) {
 	switch {
-	case c.self.Kind != d.Kind():
-		c.fail(fmt.Errorf("sink %s is declared for kind %q: declare it for %q too", d.name, d.kind, c.self.Kind))
+	case c.Self().Kind != d.Kind():
+		c.fail(fmt.Errorf("sink %s is declared for kind %q: declare it for %q too", d.name, d.kind, c.Self().Kind))
 	case !d.use.attached.Load():
 		c.fail(fmt.Errorf("kind %q emits to sink %s, but its definition calls neither OnAnswer nor WithoutAnswer", d.kind, d.name))
 	case d.use.answered.Load() && proto.Size(request) > MaxAnsweredRequest:
-		c.fail(OverLimit("request to sink "+d.name, "of a request that is answered", proto.Size(request), MaxAnsweredRequest))
+		c.fail(model.OverLimit("request to sink "+d.name, "of a request that is answered", proto.Size(request), MaxAnsweredRequest))
 	}
 }
 
@@ -123,15 +123,15 @@ type Answer[Q, A proto.Message] struct {
 // the answer is parked until you deploy a version that can decode it. An empty body counts as an empty object.
 func (d Sink[S, Q, A]) OnAnswer(k *Kind[S], fn func(*Context, S, Answer[Q, A]) error) {
 	if fn == nil {
-		k.def.wrong("the answer handler of sink %s is nil", d.name)
+		k.def.Wrong("the answer handler of sink %s is nil", d.name)
 	}
 	d.use.answered.Store(true)
-	d.attach(k, func(c *Context, s proto.Message, raw *sinkv1.Answer) error {
+	d.attach(k, func(r *model.Run, s proto.Message, raw *sinkv1.Answer) error {
 		answer, err := decodeAnswer[Q, A](raw, d.discard)
 		if err != nil {
-			return c.Reject(FailedPrecondition, "UNREADABLE_ANSWER", "the answer of sink %s to call %s cannot be read: %v", d.name, raw.GetEventId(), err)
+			return model.Reject(FailedPrecondition, "UNREADABLE_ANSWER", "the answer of sink %s to call %s cannot be read: %v", d.name, raw.GetEventId(), err)
 		}
-		return fn(c, s.(S), answer)
+		return fn((*Context)(r), s.(S), answer)
 	})
 }
 
@@ -142,120 +142,39 @@ func (d Sink[S, Q, A]) WithoutAnswer(k *Kind[S]) { d.attach(k, nil) }
 // ForSagas declares that only the kind's sagas need the sink's answers. Call it instead of OnAnswer.
 func (d Sink[S, Q, A]) ForSagas(k *Kind[S]) { d.attach(k, nil) }
 
-func (d Sink[S, Q, A]) attach(k *Kind[S], answer answerFunc) {
+func (d Sink[S, Q, A]) attach(k *Kind[S], answer model.AnswerFunc) {
 	var request Q
 	var reply A
 	def := k.def
-	if def.registered.Load() {
-		panic(fmt.Sprintf("entity: sink %s is attached after kind %q was registered: define all of a kind before NewRegistry", d.name, def.name))
-	}
+	def.MustBeOpen("sink %s", d.name)
 	d.belongs(k, request)
-	if !linked(messageType(request)) || !linked(messageType(reply)) {
-		def.wrong("the request and the reply of sink %s must be generated messages that are linked into the program", d.name)
+	if !model.Linked(model.TypeOf(request)) || !model.Linked(model.TypeOf(reply)) {
+		def.Wrong("the request and the reply of sink %s must be generated messages that are linked into the program", d.name)
 		return
 	}
 	if regexp.MustCompile(`"plain_decimals"\s*:\s*false`).MatchString(d.settings) {
-		def.wrong(`sink %s always gets plain decimals: remove its setting "plain_decimals"`, d.name)
+		def.Wrong(`sink %s always gets plain decimals: remove its setting "plain_decimals"`, d.name)
 	}
-	def.attach(sinkDeclaration{declaration{d.name, d.settings}, proto.MessageName(request), proto.MessageName(reply), d.discard}, answer)
+	def.AddSink(&appv1.Sink{
+		Name: d.name, Settings: d.settings, Answered: answer != nil, AcceptUnknownEnums: d.discard.UnknownEnums,
+		Request: string(proto.MessageName(request)), Reply: string(proto.MessageName(reply)),
+	}, answer)
 	d.use.attached.Store(true)
-}
-
-// attach records that the kind sends one type of request to a sink, and how it handles the answers. The
-// answer function is nil if the kind needs no answer.
-func (d *Definition) attach(sink sinkDeclaration, answer answerFunc) {
-	part, request := entityext.Of(d), entityext.SinkRequest{Sink: sink.name, Type: string(sink.request)}
-	if part.SinkReplies == nil {
-		part.SinkReplies, part.SinkDiscards = map[entityext.SinkRequest]protoreflect.FullName{}, map[entityext.SinkRequest]commandjson.Discard{}
-	}
-	part.SinkReplies[request], part.SinkDiscards[request], d.sinks = sink.reply, sink.discard, append(d.sinks, sink)
-	d.onAnswer("sink", sinkCall{sink.name, sink.request}, answer)
-}
-
-// onAnswer records the handler of the answers to one type of request. "what" is "sink" or "kind".
-func (d *Definition) onAnswer(what string, call sinkCall, answer answerFunc) {
-	if _, twice := d.calls[call]; twice {
-		d.wrong("request %s to %s %s is defined twice", call.request, what, call.sink)
-	}
-	if d.calls == nil {
-		d.calls, d.unknowns = map[sinkCall]answerFunc{}, map[sinkCall]answerFunc{}
-	}
-	d.calls[call] = answer
-	if answer != nil {
-		d.answers = &Handler{Type: messageType((*sinkv1.Answer)(nil)), call: d.answer}
-	}
-}
-
-type sinkDeclaration struct {
-	declaration
-	request, reply protoreflect.FullName
-	discard        commandjson.Discard
-}
-
-// SinkMessages returns the full names of the requests and replies of the kind's declared sinks.
-func (d *Definition) SinkMessages() (names []string) {
-	for _, s := range d.sinks {
-		names = append(names, string(s.request), string(s.reply))
-	}
-	return names
-}
-
-// sinkCall is one type of request to one sink.
-type sinkCall struct {
-	sink    string
-	request protoreflect.FullName
-}
-
-type answerFunc func(c *Context, state proto.Message, raw *sinkv1.Answer) error
-
-const answerEvent = "writ.sink.v1.Answer"
-
-// WantsAnswer reports whether the kind has a handler for the answers that the named sink gives to requests of
-// the named message type.
-//
-// Deprecated: Only Writ's runtime uses this.
-func (d *Definition) WantsAnswer(sink, request string) bool {
-	if answer, declared := d.calls[sinkCall{sink, protoreflect.FullName(request)}]; declared {
-		return answer != nil
-	}
-	return d.events[answerEvent] != nil
-}
-
-// answer handles the event in which a sink reports the outcome of a request. It calls the [Sink.OnAnswer]
-// handler for that sink and request type. If there is none, it calls the kind's ordinary event handler for
-// sinkv1.Answer.
-func (d *Definition) answer(c *Context, state, event proto.Message) (proto.Message, error) {
-	raw := event.(*sinkv1.Answer)
-	call := sinkCall{c.source.Kind, raw.GetEvent().MessageName()}
-	if unknown, isRequest := d.unknowns[call]; isRequest && raw.GetUnknown() {
-		if unknown == nil {
-			return nil, c.Reject(FailedPrecondition, "UNHANDLED_UNKNOWN", "request %s to %v may have taken effect (%s), and kind %q has no handler for unknown outcomes: "+
-				"deploy one and replay the lane, or find out what has happened and skip the answer", call.request, c.source, raw.GetReason(), d.name)
-		}
-		return nil, unknown(c, state, raw)
-	}
-	if answer := d.calls[call]; answer != nil {
-		return nil, answer(c, state, raw)
-	}
-	if h := d.events[answerEvent]; h != nil {
-		return h.call(c, state, event)
-	}
-	return nil, c.Reject(NotFound, "UNKNOWN_ANSWER", "kind %q does not handle the answers of sink %s to %s", d.name, call.sink, call.request)
 }
 
 func decodeAnswer[Q, A proto.Message](raw *sinkv1.Answer, discard commandjson.Discard) (a Answer[Q, A], err error) {
 	a = Answer[Q, A]{
-		Request: messageType(a.Request).New().Interface().(Q), Reply: messageType(a.Reply).New().Interface().(A),
+		Request: model.TypeOf(a.Request).New().Interface().(Q), Reply: model.TypeOf(a.Reply).New().Interface().(A),
 		Declined: whyDeclined(raw), Settled: raw.GetSettled(), ID: raw.GetEventId(),
 		Status: int(raw.GetStatus()), Headers: raw.GetHeaders(), Body: raw.GetBody(), Expired: raw.GetExpired(),
 	}
 	if err := proto.Unmarshal(raw.GetEvent().GetValue(), a.Request); err != nil {
 		return a, fmt.Errorf("its request is not a %s: %w", proto.MessageName(a.Request), err)
 	}
-	DropReserved(a.Request)
+	model.DropReserved(a.Request)
 	fieldtype.Normalize(a.Request)
 	defer fieldtype.Normalize(a.Reply)
-	return a, entityext.DecodeReply(raw, discard, a.Reply)
+	return a, model.DecodeReply(raw, discard, a.Reply)
 }
 
 func whyDeclined(raw *sinkv1.Answer) error {
@@ -263,7 +182,7 @@ func whyDeclined(raw *sinkv1.Answer) error {
 	case raw.GetTaken():
 		return nil
 	case raw.GetExpired():
-		return errors.New(entityext.WhyExpired(raw.GetMessage()))
+		return errors.New(model.WhyExpired(raw.GetMessage()))
 	case raw.GetSettled():
 		return errors.New("an operator gave up the call")
 	case raw.GetStatus() != 0:

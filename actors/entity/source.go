@@ -1,8 +1,10 @@
 package entity
 
+import appv1 "writ/proto/writ/app/v1"
+
 // Source declares an external system that sends commands. The declaration takes effect only when the result
 // of [Source.Route] is passed as an option to a command's handler.
-type Source struct{ declaration }
+type Source struct{ name, settings string }
 
 // NewSource declares a source. The parameter "settings" is the part of the source's JSON definition that is
 // the same in every cluster, and may be empty. The operator's definition adds the rest, usually a secret or
@@ -10,7 +12,7 @@ type Source struct{ declaration }
 //
 //	var Hooks = entity.NewSource("processor-hooks",
 //		`{"webhook": {"retry_horizon": "3d"}, "routes": {"*": "ignore"}}`)
-func NewSource(name, settings string) Source { return Source{declaration{name, settings}} }
+func NewSource(name, settings string) Source { return Source{name, settings} }
 
 // Name is the name under which the operator defines the source.
 func (s Source) Name() string { return s.name }
@@ -27,11 +29,6 @@ func (s Source) Name() string { return s.name }
 // exclude each other. Routes are tried in the order of their kinds' and commands' names.
 func (s Source) Route(recordType, route string) HandleOption {
 	return func(h *Handler) {
-		h.routes, h.sources = append(h.routes, sourceRoute{s.declaration, recordType, route}), append(h.sources, s.name)
+		h.AddRoute(&appv1.Route{Source: s.name, Settings: s.settings, Type: recordType, Route: route})
 	}
-}
-
-type sourceRoute struct {
-	source           declaration
-	recordType, text string
 }

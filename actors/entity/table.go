@@ -5,10 +5,9 @@ import (
 	"iter"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/base/entityext"
 	"writ/base/fieldtype"
+	"writ/base/model"
 )
 
 // Table names a key-value collection that each entity keeps beside its state. Its entries are ordered by the
@@ -30,22 +29,18 @@ type Table[V proto.Message] string
 // the stored entries. Handlers can also use a table that is not declared.
 func (t Table[V]) Keep(k Definer) {
 	d := k.Definition()
-	if d.registered.Load() {
-		panic(fmt.Sprintf("entity: table %q is declared after kind %q was registered: define all of a kind before NewRegistry", t, d.name))
-	}
+	d.MustBeOpen("table %q", t)
 	var zero V
-	part, of := entityext.Of(d), messageType(zero)
+	of := model.TypeOf(zero)
 	switch {
-	case !validKindName(string(t)):
-		d.wrong("the name of table %q must be 1 to 64 letters, digits, '-', '_' or '.'", t)
-	case !linked(of):
-		d.wrong("the entries of table %q must be a generated message that is linked into the program", t)
-	case part.Tables[string(t)] != nil:
-		d.wrong("table %q is kept twice", t)
-	case part.Tables == nil:
-		part.Tables = map[string]protoreflect.MessageType{string(t): of}
+	case !model.ValidName(string(t)):
+		d.Wrong("the name of table %q must be 1 to 64 letters, digits, '-', '_' or '.'", t)
+	case !model.Linked(of):
+		d.Wrong("the entries of table %q must be a generated message that is linked into the program", t)
+	case d.Tables[string(t)] != nil:
+		d.Wrong("table %q is kept twice", t)
 	default:
-		part.Tables[string(t)] = of
+		d.Tables[string(t)] = of
 	}
 }
 
@@ -62,7 +57,7 @@ func (t Table[V]) Get(c *Context, key string) (value V, ok bool) {
 // Put stores a copy of the value under a key.
 func (t Table[V]) Put(c *Context, key string, value V) {
 	if len(key) > maxTableKey {
-		c.fail(OverLimit("key in table "+string(t), "of a table's key", len(key), maxTableKey))
+		c.fail(model.OverLimit("key in table "+string(t), "of a table's key", len(key), maxTableKey))
 	}
 	if any(value) == nil || !value.ProtoReflect().IsValid() {
 		c.fail(fmt.Errorf("table %s: the value is nil: to remove an entry, call Delete", t))
@@ -71,7 +66,7 @@ func (t Table[V]) Put(c *Context, key string, value V) {
 	if err != nil {
 		c.fail(fmt.Errorf("table %s: %w", t, err))
 	}
-	c.entries.set(&Entry{Key: t.prefix(c) + key, Type: string(proto.MessageName(value)), Data: data})
+	c.run().SetEntry(&model.Entry{Key: t.prefix(c) + key, Type: string(proto.MessageName(value)), Data: data})
 }
 
 const maxTableKey = 1024
@@ -79,7 +74,7 @@ const maxTableKey = 1024
 // Delete removes the entry under a key, if there is one.
 func (t Table[V]) Delete(c *Context, key string) {
 	if len(key) <= maxTableKey {
-		c.entries.set(&Entry{Key: t.prefix(c) + key})
+		c.run().SetEntry(&model.Entry{Key: t.prefix(c) + key})
 	}
 }
 
@@ -103,14 +98,14 @@ func (t Table[V]) Range(c *Context, from, to string) iter.Seq2[string, V] {
 }
 
 func (t Table[V]) prefix(c *Context) string {
-	if !validKindName(string(t)) {
+	if !model.ValidName(string(t)) {
 		c.fail(fmt.Errorf("table %q: the name must be 1 to 64 letters, digits, '-', '_' or '.'", t))
 	}
 	return string(t) + "\x00"
 }
 
-func (t Table[V]) decode(c *Context, e *Entry) (value V) {
-	of := messageType(value)
+func (t Table[V]) decode(c *Context, e *model.Entry) (value V) {
+	of := model.TypeOf(value)
 	if of == nil || string(of.Descriptor().FullName()) != e.Type {
 		c.fail(fmt.Errorf("table %s holds a %s, not a %T: keep the table's message type, or convert the former one with entity.UpgradeTable", t, e.Type, value))
 	}
@@ -120,4 +115,12 @@ func (t Table[V]) decode(c *Context, e *Entry) (value V) {
 	}
 	fieldtype.Normalize(value)
 	return value
+}
+
+func (c *Context) first(from, to string) *model.Entry {
+	e, err := c.run().FirstEntry(from, to)
+	if err != nil {
+		c.fail(err)
+	}
+	return e
 }

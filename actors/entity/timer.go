@@ -1,11 +1,11 @@
 package entity
 
 import (
-	"errors"
-	"fmt"
 	"time"
 
 	"google.golang.org/protobuf/proto"
+
+	"writ/base/model"
 )
 
 // Timer is a delayed message. It is committed together with the state and fires
@@ -15,101 +15,63 @@ import (
 //
 // A timer never fires early according to the leader's clock. It fires soon
 // after it is due, or soon after the shard has a leader again.
-type Timer struct {
-	// At is when the timer is due. If At is zero, the timer is due when the duration After has passed. Times
-	// later than April 2262 are clamped to that limit.
-	At    time.Time
-	After time.Duration
-	// Set exactly one of Command and Event. The message must not be modified afterwards.
-	Command proto.Message
-	Event   proto.Message
-	// To is the destination of Event.
-	To Address
-	// Every makes the timer repeat at this interval, which must be at least a millisecond. Set at most one of
-	// Every, Cron and Months. The timer keeps repeating even if a handler rejects its command.
-	Every time.Duration
-	// Cron makes the timer fire at the times of a five-field cron expression, such as "0 3 * * MON", starting
-	// from the time that At or After specifies. Sunday is 0, 7 or SUN, "L" is the month's last day, "TUE#1"
-	// its first Tuesday and "FRIL" its last Friday. If both the day of the month and the day of the week are
-	// restricted, a day has to match only one of them.
-	Cron string
-	// Months makes the timer repeat after this many calendar months, on the same day of the month and at the
-	// same time. In a month that lacks that day, it fires on the last day. If neither At nor After is set, it
-	// is first due this many months from now.
-	Months int
-	// Anchor is the day and time from which a timer with Months counts its months, such as the start of an
-	// imported subscription. The timer skips all occurrences before the time that At or After specifies, or
-	// before now if neither is set. The skipped occurrences do not count as missed (see CatchUp).
-	Anchor time.Time
-	// Zone is the IANA time zone of Cron or Months, such as "Europe/Berlin".
-	// Empty means UTC.
-	Zone string
-	// CatchUp selects how a repeating timer handles missed occurrences. Every repeating timer must set it.
-	CatchUp CatchUp
-}
+//
+// Its fields are:
+//   - At, when it is due. If that is zero, it is due when the duration After has passed.
+//   - Command, or Event and its destination To. The message must not be modified afterwards.
+//   - Every, Cron or Months, of which at most one makes it repeat. Cron is a five-field expression such as
+//     "0 3 * * MON". Months counts calendar months from the first due time, or from Anchor.
+//   - Zone, the IANA time zone of Cron or Months. Empty means UTC.
+//   - CatchUp, which every repeating timer must set.
+//
+// Its method Validate checks how it repeats. Call that before [Context.SetTimer] if the values come from a customer.
+type Timer = model.Timer
 
 // CatchUp selects how a repeating timer handles missed occurrences.
-type CatchUp int
+type CatchUp = model.CatchUp
 
 const (
 	// CatchUpSkip skips occurrences that are more than one period old.
-	CatchUpSkip CatchUp = iota + 1
+	CatchUpSkip CatchUp = model.CatchUpSkip
 	// CatchUpAll fires for every missed occurrence.
-	CatchUpAll
+	CatchUpAll CatchUp = model.CatchUpAll
 	// CatchUpOnce fires once for all missed occurrences.
-	CatchUpOnce
+	CatchUpOnce CatchUp = model.CatchUpOnce
 )
 
-// checkCatchUp returns an error if a repeating timer does not say what becomes of missed occurrences. No default is safe:
-// one choice drops bills, and another multiplies polls.
-func (t *Timer) checkCatchUp() error {
-	if repeats := t.Every != 0 || t.Cron != "" || t.Months != 0; repeats && (t.CatchUp < CatchUpSkip || t.CatchUp > CatchUpOnce) {
-		return errors.New("it repeats, so set its CatchUp: CatchUpAll fires for each occurrence that was missed, CatchUpOnce once for all of them, and CatchUpSkip only for the latest")
-	}
-	return nil
-}
-
-// TimerChange is a handler's change to one timer.
-//
-// Deprecated: Only Writ's runtime uses this.
-type TimerChange struct {
-	Name string
-	// Set is the new timer. If Set is nil, the existing timer is moved to MoveTo. If MoveTo is zero as well,
-	// the timer is cancelled.
-	Set    *Timer
-	MoveTo time.Time
-}
-
 // SetTimer sets a timer of this entity. It replaces the one with the same name.
-// The name is 1 to 200 bytes. An invalid timer fails the handler; see [Timer.Validate].
-func (c *Context) SetTimer(name string, t Timer) {
-	if err := t.checkCatchUp(); err != nil {
-		c.fail(fmt.Errorf("timer %.200q: %w", name, err))
-	}
-	c.timers = append(c.timers, TimerChange{Name: name, Set: &t})
-}
+// The name is 1 to 200 bytes. An invalid timer fails the handler; see Timer.Validate.
+func (c *Context) SetTimer(name string, t Timer) { c.run().SetTimer(name, t) }
 
 // MoveTimer reschedules a timer. It does nothing if there is no timer of that name. If the timer was parked
 // after failures, moving it reactivates it.
-func (c *Context) MoveTimer(name string, at time.Time) {
-	c.timers = append(c.timers, TimerChange{Name: name, MoveTo: at})
-}
+func (c *Context) MoveTimer(name string, at time.Time) { c.run().MoveTimer(name, at) }
 
 // CancelTimer removes a timer, if there is one of that name.
-func (c *Context) CancelTimer(name string) {
-	c.timers = append(c.timers, TimerChange{Name: name})
-}
+func (c *Context) CancelTimer(name string) { c.run().MoveTimer(name, time.Time{}) }
 
 // Due returns the time at which the timer was due, if the handler is running a timer's command. It returns
 // zero for a client's command and for an event.
-func (c *Context) Due() time.Time { return c.due }
+func (c *Context) Due() time.Time { return c.run().Due() }
 
-// SetDue sets the value that [Context.Due] returns.
+// Singleton gives the entity with the given id a schedule: a repeating timer that exists without any command
+// having been sent. It is created in each of the given tenants, or in "default" if none is given. An entity
+// can have several schedules with different names.
 //
-// Deprecated: Only Writ's runtime uses this.
-func (c *Context) SetDue(due time.Time) { c.due = due }
+// The timer must set Command, CatchUp, and either Cron or Every. If it sets Every, it is due at each multiple of that
+// interval, shifted by the duration in After. For example, {Every: 24 * time.Hour, After: 3 * time.Hour} is
+// due daily at 03:00 UTC. The multiples are counted from the Unix epoch, or from the field At if it is set, so
+// restarts do not shift the schedule. Setting At only aligns the due times; it does not delay the first one.
+//
+// If nodes run different binaries, the schedules in the binary of the shard's leader apply. A changed
+// schedule replaces the stored one, a removed schedule never fires again, and a parked schedule resumes when
+// the shard next changes its leader. Handlers cannot change a schedule, and it survives [Context.Delete].
+//
+// Clients can also send the command. To forbid that, make it [Private].
+func Singleton[S proto.Message](k *Kind[S], id, name string, t Timer, tenants ...string) {
+	k.def.AddSchedule(id, name, t, tenants)
+}
 
-// Timers returns the handler's changes to timers, in order.
-//
-// Deprecated: Only Writ's runtime uses this.
-func (c *Context) Timers() []TimerChange { return c.timers }
+// SchedulePrefix is the name prefix reserved for the timers that [Singleton]
+// sets.
+const SchedulePrefix = model.SchedulePrefix

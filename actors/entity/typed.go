@@ -26,8 +26,8 @@ func (d declared[S]) Kind() string { return string(d.kind) }
 // records an error, which [NewRegistry] reports. The compiler cannot check this, because two kinds may have
 // the same state message.
 func (d declared[S]) belongs(k *Kind[S], message proto.Message) {
-	if d.Kind() != k.def.name {
-		k.def.wrong("%T is declared for kind %q", message, d.kind)
+	if d.Kind() != k.def.Name() {
+		k.def.Wrong("%T is declared for kind %q", message, d.kind)
 	}
 }
 
@@ -83,6 +83,6 @@ func NewQuery[Q, R, S proto.Message](kind Name[S]) Query[S, Q, R] {
 func (d Query[S, Q, R]) Read(k *Kind[S], fn func(*Context, S, Q) (R, error)) {
 	var zero Q
 	var reply R
-	k.def.add("query", k.def.queries, replying(fn), fn == nil, reply)
+	k.def.AddQuery(replying(fn), fn == nil, reply)
 	d.belongs(k, zero)
 }

@@ -78,7 +78,7 @@ func TestChainOfUpgrades(t *testing.T) {
 
 func ExampleTable() {
 	const totals entity.Table[*accountv1.Total] = "totals"
-	c := entity.NewContext(entity.Ref{}, entity.Ref{}, time.Now()) // a handler is given one
+	c := new(entity.Context) // a handler is given one
 	for _, day := range []string{"2026-02-07", "2026-01-31", "2026-02-01", "2026-02-07"} {
 		total, _ := totals.Get(c, day)
 		totals.Put(c, day, &accountv1.Total{Postings: total.GetPostings() + 1})
@@ -97,6 +97,15 @@ func ExampleSingleton() {
 	entity.Singleton(k, "child", "pocket-money", entity.Timer{
 		At: monday, CatchUp: entity.CatchUpOnce, Every: 7 * 24 * time.Hour, Command: &accountv1.Deposit{AmountMinor: 500, Currency: "EUR"},
 	})
-	fmt.Println(k.Definition().Schedules()[0].Next(monday.AddDate(0, 1, 0)).Format(time.RFC1123))
-	// Output: Mon, 09 Feb 2026 09:00:00 UTC
+	printKinds(k)
+	// Output: account [writ.account.v1.Deposit writ.account.v1.Transfer writ.account.v1.Withdraw]
+}
+
+func TestScheduleIsAlignedToAt(t *testing.T) {
+	t.Parallel()
+	k, monday := account.Account(), time.Date(2026, 1, 5, 9, 0, 0, 0, time.UTC)
+	entity.Singleton(k, "child", "weekly", entity.Timer{At: monday, Every: 7 * 24 * time.Hour})
+	if got, want := k.Definition().Schedules()[0].Next(monday.AddDate(0, 1, 0)), monday.AddDate(0, 0, 35); !got.Equal(want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
 }

@@ -9,7 +9,7 @@ import (
 
 	"writ/actors/apps/saga"
 	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/persistence"
 	appv1 "writ/proto/writ/app/v1"
@@ -94,7 +94,7 @@ func (c *coverage) note(def *entity.Definition, s *recordv1.Saga) {
 	if c.sagas[name] == nil {
 		c.sagas[name] = &sagaCoverage{ran: map[string]bool{}}
 	}
-	seen, declared := c.sagas[name], entityext.Of(def.Command(s.GetCommand())).Saga
+	seen, declared := c.sagas[name], def.Command(s.GetCommand()).Saga
 	seen.begun = seen.begun || saga.IsOpen(s)
 	seen.root = seen.root || (s.GetState() == recordv1.Saga_RUNNING && s.GetRequestedBy().GetRequest().GetSaga() == "")
 	seen.finished = seen.finished || s.GetState() == recordv1.Saga_COMPLETED
@@ -116,7 +116,7 @@ func (c *coverage) note(def *entity.Definition, s *recordv1.Saga) {
 			mark("the handler for an undone saga", s.GetState() == recordv1.Saga_UNDONE)
 		case appv1.Step_ABANDONED: // only an operator can make it run
 		case appv1.Step_STEP, appv1.Step_JOIN, appv1.Step_RECOVERY, appv1.Step_UNDO:
-			mark(strings.ToLower(role.String())+" "+step.GetName(), handlers[entityext.OriginalName(step)])
+			mark(strings.ToLower(role.String())+" "+step.GetName(), handlers[model.OriginalName(step)])
 		}
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/entitytest"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -137,7 +138,7 @@ func boxTable[V proto.Message](k entity.Definer) func(c *entity.Context, n int64
 			table.Put(c, "", numbered[V](n))
 		}
 		var zero V
-		if e, _ := c.FirstEntry("count\x00", "count\x01"); e != nil && e.Type != string(proto.MessageName(zero)) { // Get would fail the world
+		if e, _ := (*model.Run)(c).FirstEntry("count\x00", "count\x01"); e != nil && e.Type != string(proto.MessageName(zero)) { // Get would fail the world
 			return -1
 		}
 		stored, _ := table.Get(c, "")

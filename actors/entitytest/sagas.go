@@ -11,7 +11,6 @@ import (
 
 	"writ/actors/apps/saga"
 	"writ/actors/entity"
-	"writ/base/entityext"
 	"writ/base/record"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
@@ -245,7 +244,7 @@ func (w *World) survivesRefusal(ref entity.Ref, id string) bool {
 	return parent.GetRequest().GetSaga() == "" || w.survivesRefusal(laneOf(parent).Source, parent.GetRequest().GetSaga())
 }
 
-func isSaga(command *entity.Handler) bool { return command != nil && entityext.Of(command).Saga != nil }
+func isSaga(command *entity.Handler) bool { return command != nil && command.Saga != nil }
 
 func hasSagas(registry *entity.Registry) bool {
 	for def := range registry.All() {

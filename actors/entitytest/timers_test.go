@@ -12,6 +12,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/entitytest"
+	"writ/base/model"
 	"writ/connectors"
 	sinkv1 "writ/proto/writ/sink/v1"
 	testingv1 "writ/test/proto/writ/testing/v1"
@@ -42,7 +43,7 @@ func withField(number protowire.Number) *testingv1.Renew {
 
 func TestStoredMessagesLoseReservedFields(t *testing.T) {
 	t.Parallel()
-	if _, found := entity.DropReserved(withField(9)); !found {
+	if _, found := model.DropReserved(withField(9)); !found {
 		t.Error("a field that is not reserved was dropped")
 	}
 	entitytest.Run(t, renewing(func(c *entity.Context) {

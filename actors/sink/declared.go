@@ -8,7 +8,7 @@ import (
 
 	"writ/actors/apps/definitions"
 	"writ/actors/apps/manifest"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/record"
 	"writ/connectors"
 	nodev1 "writ/proto/writ/node/v1"
@@ -29,7 +29,7 @@ func (s *Set) Unusable(name string) error { return manifest.CheckFunctionCaller(
 
 // CheckDeclarations validates the sinks that are declared in code, and returns their errors. It ignores
 // anything that an operator can still supply when defining the sink, such as a missing connector.
-func CheckDeclarations(registry *entity.Registry, known map[string]connectors.Open) error {
+func CheckDeclarations(registry *model.Registry, known map[string]connectors.Open) error {
 	s := &Set{cfg: Config{Registry: registry, Connectors: known}}
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(registry.Sinks())) {

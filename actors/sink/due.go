@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 // These details of a transient error tell the emitter's relay when to deliver the lane again.
@@ -22,7 +22,7 @@ type Due struct {
 
 // DueOf returns the request in the transient error of a delivery. In is 0 if there is none.
 func DueOf(err error) (due Due) {
-	if e, ok := errors.AsType[*entity.Error](err); ok && e.Details[dueDetail] != "" {
+	if e, ok := errors.AsType[*model.Error](err); ok && e.Details[dueDetail] != "" {
 		due.In, _ = time.ParseDuration(e.Details[dueDetail]) // 0 if it is malformed
 		due.Postponed = e.Details[postponedDetail] != ""
 	}
@@ -30,7 +30,7 @@ func DueOf(err error) (due Due) {
 }
 
 // dueIn adds such a request to err, unless it has an earlier one.
-func dueIn(err *entity.Error, wait time.Duration) *entity.Error {
+func dueIn(err *model.Error, wait time.Duration) *model.Error {
 	if earlier := DueOf(err).In; earlier > 0 && earlier < wait {
 		return err
 	}

@@ -13,9 +13,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
 	"writ/base/fieldtype"
+	"writ/base/model"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -94,7 +93,7 @@ func (k *sink) readForeign(row *recordv1.Row, m protoreflect.Message, number pro
 	if k.everDeclared(row.GetSource().GetKind(), m, number, raw) {
 		return "", nil, false
 	}
-	registry, seen := entityext.Of(k.cfg.Registry), map[protoreflect.MessageDescriptor]bool{}
+	registry, seen := k.cfg.Registry, map[protoreflect.MessageDescriptor]bool{}
 	for kind := range registry.Load().Kinds {
 		t := registry.Types(kind).Own(m.Descriptor().FullName())
 		if t == nil || seen[t.Descriptor()] || t.Descriptor().Fields().ByNumber(number) == nil {
@@ -118,7 +117,7 @@ func (k *sink) readForeign(row *recordv1.Row, m protoreflect.Message, number pro
 
 // everDeclared reports whether any version of the emitter's app has declared a field of a message.
 func (k *sink) everDeclared(emitter string, m protoreflect.Message, number protowire.Number, raw []byte) bool {
-	history := entityext.Of(k.cfg.Registry).History
+	history := k.cfg.Registry.History
 	if history == nil || m.Descriptor().Fields().ByNumber(number) != nil {
 		return true
 	}
@@ -137,7 +136,7 @@ func (k *sink) membersOf(row *recordv1.Row, m protoreflect.Message, raw []byte) 
 		return nil, false
 	}
 	foreign := k.takeForeign(row, m)
-	if _, unknown := entity.DropReserved(m.Interface()); unknown {
+	if _, unknown := model.DropReserved(m.Interface()); unknown {
 		return nil, false
 	}
 	if row.GetZeros() != nil {

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/base/syncutil"
 	"writ/connectors"
@@ -66,7 +66,7 @@ type health struct {
 
 // laneName identifies a lane to a sink.
 type laneName struct {
-	source entity.Ref
+	source model.Ref
 	key    string
 }
 
@@ -137,7 +137,7 @@ func (h *health) stillFailing() (map[laneName]failedCall, time.Time) {
 func (s *Set) forgetEnded(k *sink, failing map[laneName]failedCall) {
 	h := &k.health
 	for lane, call := range failing {
-		ledger := entity.Ref{Tenant: lane.source.Tenant, Kind: k.name, ID: lane.key}
+		ledger := model.Ref{Tenant: lane.source.Tenant, Kind: k.name, ID: lane.key}
 		if call.setup {
 			if _, leads := s.cfg.Ledger(ledger); leads {
 				return

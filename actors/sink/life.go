@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"writ/actors/apps/remote"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/connectors"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -221,7 +221,7 @@ func (c *Config) timeLeft(call *sinkv1.Call) time.Duration {
 
 // wakeAtDeadline shortens the pause that a step imposes on a call with a deadline.
 func (c *Config) wakeAtDeadline(step Step, call *sinkv1.Call) Step {
-	if err, ok := errors.AsType[*entity.Error](step.Trouble); ok {
+	if err, ok := errors.AsType[*model.Error](step.Trouble); ok {
 		step.Trouble = dueIn(err, c.timeLeft(call))
 	}
 	return step

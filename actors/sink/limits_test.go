@@ -20,8 +20,8 @@ import (
 
 	"writ/actors/account"
 	"writ/actors/apps/definitions"
-	"writ/actors/entity"
 	"writ/base/format"
+	"writ/base/model"
 	"writ/base/observe"
 	"writ/connectors"
 	"writ/connectors/httpcall"
@@ -56,7 +56,7 @@ func (r *rig) Send(ctx context.Context, events []connectors.Event) []connectors.
 
 func newRig(t *testing.T, nodes int, active uint32) *rig {
 	t.Helper()
-	registry, err := entity.NewRegistry(account.Kinds()...)
+	registry, err := model.NewRegistry(account.Kinds()...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -118,7 +118,7 @@ func (r *rig) lane(ledger *sinkv1.Ledger, tenant, id string) Step {
 			a.Release()
 			ledger = step.Ledger
 		}
-		transientError, waits := errors.AsType[*entity.Error](step.Trouble)
+		transientError, waits := errors.AsType[*model.Error](step.Trouble)
 		if !waits {
 			return step
 		}

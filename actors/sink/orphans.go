@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/base/record"
 	"writ/base/workerproto"
@@ -196,7 +196,7 @@ func (s *Set) reviewOrphans(ctx context.Context) {
 func (s *Set) review(ctx context.Context, o workerproto.Orphan) {
 	at := stampOf(o)
 	name := AttemptName{
-		Source: entity.Ref{Tenant: o.Tenant, Kind: o.Source.Kind, ID: o.Source.ID}, Destination: entity.Ref{Tenant: o.Tenant, Kind: o.Sink, ID: o.ID},
+		Source: model.Ref{Tenant: o.Tenant, Kind: o.Source.Kind, ID: o.Source.ID}, Destination: model.Ref{Tenant: o.Tenant, Kind: o.Sink, ID: o.ID},
 		Position: at.position,
 	}
 	ledger, leads := s.cfg.Ledger(name.Destination)

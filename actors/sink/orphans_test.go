@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/encoding/prototext"
 
 	"writ/actors/apps/remote"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/workerproto"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -95,7 +95,7 @@ func TestASuccessWithoutARecordIsLogged(t *testing.T) {
 		s := NewSet(Config{
 			Logger: slog.New(slog.NewTextHandler(&log, nil)), Workers: remote.NewPool(remote.Config{}),
 			State:  func() *nodev1.MetaState { return &nodev1.MetaState{ClusterId: "this"} },
-			Ledger: func(entity.Ref) (*sinkv1.Ledger, bool) { return ledger, true },
+			Ledger: func(model.Ref) (*sinkv1.Ledger, bool) { return ledger, true },
 			Redeliver: func(context.Context, *recordv1.Row) bool {
 				wakes++
 				return c.ended

@@ -5,8 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"writ/actors/apps/remote"
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 // A call can outlast many deliveries. Its sink answers each of them in time with a transient error that reports the
@@ -40,7 +39,7 @@ type Progress struct {
 
 // ProgressOf returns the report in the transient error of a delivery, or the zero value.
 func ProgressOf(err error) (p Progress) {
-	if e, ok := errors.AsType[*entity.Error](err); ok && e.Details[phaseDetail] != "" {
+	if e, ok := errors.AsType[*model.Error](err); ok && e.Details[phaseDetail] != "" {
 		p.Phase = Phase(e.Details[phaseDetail])
 		p.Elapsed, _ = time.ParseDuration(e.Details[elapsedDetail]) // 0 if it is malformed
 	}
@@ -48,8 +47,8 @@ func ProgressOf(err error) (p Progress) {
 }
 
 // report returns the transient error that carries a call's progress.
-func (k *sink) report(p Progress, text string) *entity.Error {
-	err := entity.Errorf(entity.NotYet, "sink %s on node %s: %s", k.name, k.cfg.Node, text)
+func (k *sink) report(p Progress, text string) *model.Error {
+	err := model.Errorf(model.NotYet, "sink %s on node %s: %s", k.name, k.cfg.Node, text)
 	err = err.With(phaseDetail, string(p.Phase)).With(elapsedDetail, p.Elapsed.String())
 	if p.Phase == Deferred {
 		return dueIn(err, maxLaneSleep)
@@ -69,13 +68,13 @@ func (k *sink) reportWait(t *Turn, p Progress, text string) error {
 		return err
 	}
 	t.demand.CountNoWorker()
-	return err.With(entity.WaitsFor, remote.WaitsForWorker).With(dueDetail, maxLaneSleep.String()).With(postponedDetail, "")
+	return err.With(model.WaitsFor, model.WaitsForWorker).With(dueDetail, maxLaneSleep.String()).With(postponedDetail, "")
 }
 
 // LacksWorker reports whether a report is about a call that has no worker. It keeps its place, but is not healthy.
 func LacksWorker(report error) bool {
-	e, ok := errors.AsType[*entity.Error](report)
-	return ok && e.Details[entity.WaitsFor] == remote.WaitsForWorker
+	e, ok := errors.AsType[*model.Error](report)
+	return ok && e.Details[model.WaitsFor] == model.WaitsForWorker
 }
 
 // Progress returns the report on an attempt that has run for the given time.

@@ -12,9 +12,8 @@ import (
 	"time"
 
 	"writ/actors/apps/remote"
-	"writ/actors/entity"
-	"writ/base/entityext"
 	"writ/base/format"
+	"writ/base/model"
 	"writ/base/observe"
 	"writ/base/syncutil"
 	"writ/connectors"
@@ -28,7 +27,7 @@ import (
 type Config struct {
 	Node       string
 	Logger     *slog.Logger
-	Registry   *entity.Registry
+	Registry   *model.Registry
 	Connectors map[string]connectors.Open
 	Secrets    connectors.Secrets
 	// State returns the meta group's state, which must not be modified. It returns nil while a starting
@@ -50,11 +49,11 @@ type Config struct {
 	// lane has certainly moved on, and reports that. A failure needs no report, because the request is repeated.
 	Redeliver func(ctx context.Context, event *recordv1.Row) (ended bool)
 	// HasEnded reports whether a lane has certainly moved beyond a position. It needs Ledger.
-	HasEnded func(ctx context.Context, source, destination entity.Ref, position uint64) bool
+	HasEnded func(ctx context.Context, source, destination model.Ref, position uint64) bool
 	// Workers lists the orphans of sink functions. [Set.WatchWorkers] needs it, Redeliver and Ledger.
 	Workers *remote.Pool
 	// Ledger returns the committed ledger of a sink's entity, if this node leads it.
-	Ledger func(entity.Ref) (ledger *sinkv1.Ledger, leads bool)
+	Ledger func(model.Ref) (ledger *sinkv1.Ledger, leads bool)
 	// AppMetrics gets the duration of each attempt. It may be nil.
 	AppMetrics *observe.MetricTable
 	// CallBytes returns the memory that the requests and replies of running calls may hold.
@@ -78,7 +77,7 @@ type Set struct {
 // view holds the sinks that one state of the meta group defines. It is immutable.
 type view struct {
 	state       *nodev1.MetaState
-	kinds       *entityext.Snapshot[*entity.Definition]
+	kinds       *model.Snapshot
 	sinks       map[string]*sink
 	subscribers map[string][]*sink // by kind, in the order of their names
 	closed      bool
@@ -116,8 +115,8 @@ func NewSet(cfg Config) *Set {
 	return s
 }
 
-func (s *Set) kinds() *entityext.Snapshot[*entity.Definition] {
-	return entityext.Of(s.cfg.Registry).Load()
+func (s *Set) kinds() *model.Snapshot {
+	return s.cfg.Registry.Load()
 }
 
 func (s *Set) view() *view {
@@ -235,19 +234,19 @@ func (s *Set) Find(kind string) error {
 	case v.state == nil:
 		return s.errUnsure()
 	case v.sinks[kind] == nil:
-		return entity.Errorf(entity.NotExecuted, "the sink %q is not defined on node %s", kind, s.cfg.Node)
+		return model.Errorf(model.NotExecuted, "the sink %q is not defined on node %s", kind, s.cfg.Node)
 	}
 	return nil
 }
 
 func (s *Set) errUnsure() error {
-	return entity.Errorf(entity.NotExecuted, "node %s does not know the sinks until the meta group has answered", s.cfg.Node)
+	return model.Errorf(model.NotExecuted, "node %s does not know the sinks until the meta group has answered", s.cfg.Node)
 }
 
 // Subscribers returns the names of the sinks that get a copy of an event. The arguments are the emitting
 // entity, the event's type and the destination's kind. An event that is addressed to a sink is not copied. A
 // nil set has no subscribers.
-func (s *Set) Subscribers(source entity.Ref, event, to string) (names []string, err error) {
+func (s *Set) Subscribers(source model.Ref, event, to string) (names []string, err error) {
 	if s == nil {
 		return nil, nil
 	}

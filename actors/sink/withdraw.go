@@ -1,7 +1,7 @@
 package sink
 
 import (
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -30,7 +30,7 @@ func (c *Config) answerUnknown(step Step, call *sinkv1.Call, row *recordv1.Row) 
 		return step
 	}
 	answer := c.answer(row, call, nil)
-	answer.Unknown, answer.Reason, answer.Message = true, entity.RequestUnanswered, "the call may have taken effect, and cannot be repeated safely"
+	answer.Unknown, answer.Reason, answer.Message = true, model.RequestUnanswered, "the call may have taken effect, and cannot be repeated safely"
 	return drop(draft{step.Ledger}, call, Mark{row, answer})
 }
 

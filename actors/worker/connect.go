@@ -21,8 +21,8 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 
-	"writ/actors/entity"
 	"writ/base/credential"
+	"writ/base/model"
 	"writ/base/socket"
 	"writ/base/syncutil"
 	"writ/base/workerproto"
@@ -45,7 +45,7 @@ type worker struct {
 	cfg       Config
 	tokens    *credential.Token
 	app, hash string
-	registry  *entity.Registry
+	registry  *model.Registry
 	functions []SinkFunction
 	calls     *calls
 	limits    *limits
@@ -70,7 +70,7 @@ type view struct {
 }
 
 // run serves the manifest with the given hash until ctx ends.
-func run(ctx context.Context, cfg Config, app App, registry *entity.Registry, hash string) error {
+func run(ctx context.Context, cfg Config, app App, registry *model.Registry, hash string) error {
 	var seeds []url.URL
 	for _, text := range cfg.URLs {
 		u, err := url.Parse(strings.TrimSpace(text))

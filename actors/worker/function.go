@@ -14,6 +14,7 @@ import (
 	"writ/actors/apps/manifest"
 	"writ/actors/entity"
 	"writ/base/fieldtype"
+	"writ/base/model"
 	"writ/base/textutil"
 	"writ/base/workerproto"
 )
@@ -173,7 +174,7 @@ func (body functionBody) run(ctx context.Context, c workerproto.FunctionCall, re
 	// A worker that stops lets its calls finish, because interrupting them would leave their outcome unknown.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Duration(c.Timeout)*time.Microsecond)
 	defer cancel()
-	source := entity.Ref{Tenant: c.Tenant, Kind: c.Source.Kind, ID: c.Source.ID}
+	source := model.Ref{Tenant: c.Tenant, Kind: c.Source.Kind, ID: c.Source.ID}
 	call := SinkCall{Key: c.Key, Source: source, ID: c.ID, InDoubt: c.InDoubt, Traceparent: c.Traceparent, Attempt: max(1, c.Attempt)}
 	call.Unwanted = workerproto.UnwantedNotice(ctx)
 	if c.Deadline != nil {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/workerproto"
 )
 
@@ -25,18 +25,18 @@ type tables struct {
 	pages   pages
 }
 
-func (t *tables) First(from, to string) (*entity.Entry, error) {
-	return entity.FirstOver(&t.changes, t.pages, from, to)
+func (t *tables) First(from, to string) (*model.Entry, error) {
+	return model.FirstOver(&t.changes, t.pages, from, to)
 }
 
 // changes holds the table entries that a task has written or deleted, sorted by key.
-type changes []*entity.Entry
+type changes []*model.Entry
 
 func (l *changes) find(key string) (int, bool) {
-	return slices.BinarySearchFunc(*l, key, func(e *entity.Entry, key string) int { return strings.Compare(e.Key, key) })
+	return slices.BinarySearchFunc(*l, key, func(e *model.Entry, key string) int { return strings.Compare(e.Key, key) })
 }
 
-func (l *changes) set(e *entity.Entry) {
+func (l *changes) set(e *model.Entry) {
 	if i, found := l.find(e.Key); found {
 		(*l)[i] = e
 	} else {
@@ -44,7 +44,7 @@ func (l *changes) set(e *entity.Entry) {
 	}
 }
 
-func (l *changes) First(from, to string) (*entity.Entry, error) {
+func (l *changes) First(from, to string) (*model.Entry, error) {
 	if i, _ := l.find(from); i < len(*l) && (*l)[i].Key < to {
 		return (*l)[i], nil
 	}
@@ -54,8 +54,8 @@ func (l *changes) First(from, to string) (*entity.Entry, error) {
 // pages reads the pages of a task.
 type pages struct{ run *taskRun }
 
-// First implements entity.Entries for a range within one table.
-func (p pages) First(from, to string) (*entity.Entry, error) {
+// First implements model.Entries for a range within one table.
+func (p pages) First(from, to string) (*model.Entry, error) {
 	table, key, _ := strings.Cut(from, "\x00")
 	r, prefix := p.run, table+"\x00"
 	for prefix+key < to {
@@ -71,7 +71,7 @@ func (p pages) First(from, to string) (*entity.Entry, error) {
 		})
 		if i < len(page.Entries) {
 			if e := page.Entries[i]; prefix+string(r.bytes(e.Key)) < to {
-				return &entity.Entry{Key: prefix + string(r.bytes(e.Key)), Type: e.Value.Type, Data: r.bytes(e.Value.Data)}, nil
+				return &model.Entry{Key: prefix + string(r.bytes(e.Key)), Type: e.Value.Type, Data: r.bytes(e.Value.Data)}, nil
 			}
 			break
 		}
@@ -89,8 +89,8 @@ type replies struct {
 	step *workerproto.Step
 }
 
-// Find implements entity.StoredReplies.
-func (r replies) Find(all bool) (found []entity.StoredReply, _ error) {
+// Find implements model.StoredReplies.
+func (r replies) Find(all bool) (found []model.StoredReply, _ error) {
 	list := r.step.Pending
 	if all {
 		list = r.step.AllPending
@@ -102,7 +102,7 @@ func (r replies) Find(all bool) (found []entity.StoredReply, _ error) {
 		return nil, &missingError{pending: true}
 	}
 	for _, p := range list {
-		found = append(found, entity.StoredReply{Name: p.Name, Type: p.Command.Type, Data: r.run.bytes(p.Command.Data)})
+		found = append(found, model.StoredReply{Name: p.Name, Type: p.Command.Type, Data: r.run.bytes(p.Command.Data)})
 	}
 	return found, nil
 }

@@ -9,9 +9,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
 	"writ/base/fieldtype"
+	"writ/base/model"
 	"writ/base/workerproto"
 )
 
@@ -54,7 +53,7 @@ func (e *encoder) stored(name string, data []byte) *workerproto.Message {
 
 // succeeded builds the result of a handler that returned no error. It also applies the handler's changes to
 // the taskRun, so that the next handler in the same task sees them.
-func (r *taskRun) succeeded(c *entity.Context, role workerproto.Role, state, reply proto.Message) (workerproto.Result, error) {
+func (r *taskRun) succeeded(c *model.Run, role workerproto.Role, state, reply proto.Message) (workerproto.Result, error) {
 	e := &encoder{out: r.out}
 	result := workerproto.Result{Delete: c.Deleted(), Logs: logLines(c)}
 	if role != workerproto.Query {
@@ -104,11 +103,11 @@ func (r *taskRun) succeeded(c *entity.Context, role workerproto.Role, state, rep
 	if reply != nil && reply.ProtoReflect().IsValid() {
 		result.Reply = e.span(reply)
 	}
-	e.addSaga(&result, entityext.SagaIfAny(c))
+	e.addSaga(&result, c.SagaIfAny())
 	return result, e.err
 }
 
-func (e *encoder) timer(t *entity.Timer) *workerproto.Timer {
+func (e *encoder) timer(t *model.Timer) *workerproto.Timer {
 	if t == nil {
 		return nil
 	}
@@ -130,19 +129,19 @@ func instant(t time.Time) *int64 {
 	return new(t.UnixMicro())
 }
 
-func rejection(r *entity.Rejection) *workerproto.Rejection {
+func rejection(r *model.Rejection) *workerproto.Rejection {
 	if r == nil {
 		return nil
 	}
 	return &workerproto.Rejection{Code: uint32(r.Code), Reason: r.Reason, Message: r.Message, Details: r.Details()}
 }
 
-func notYetOf(e *entity.Error) *workerproto.NotYet {
-	reason := e.Details[entity.WaitsFor]
+func notYetOf(e *model.Error) *workerproto.NotYet {
+	reason := e.Details[model.WaitsFor]
 	return &workerproto.NotYet{Pause: e.RetryAfter.Microseconds(), Reason: reason, Message: strings.TrimPrefix(e.Message, reason+": ")}
 }
 
-func logLines(c *entity.Context) (lines []workerproto.LogLine) {
+func logLines(c *model.Run) (lines []workerproto.LogLine) {
 	for _, record := range c.Logged() {
 		line := workerproto.LogLine{Level: strings.ToLower(record.Level.String()), Message: record.Message, Attrs: map[string]string{}}
 		record.Attrs(func(a slog.Attr) bool {

@@ -3,18 +3,18 @@ package worker
 import (
 	"errors"
 
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/workerproto"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-func (r *taskRun) sagaInput(s *workerproto.Step) *entityext.StepInput {
-	in := &entityext.StepInput{Step: s.Saga.Step, Command: r.bytes(s.Message.Data), Refusal: decodeRefusal(s.Saga.Refusal)}
+func (r *taskRun) sagaInput(s *workerproto.Step) *model.StepInput {
+	in := &model.StepInput{Step: s.Saga.Step, Command: r.bytes(s.Message.Data), Refusal: decodeRefusal(s.Saga.Refusal)}
 	for _, m := range s.Saga.Inputs {
 		in.Messages = append(in.Messages, &recordv1.Payload{Type: m.Type, Data: r.bytes(m.Data)})
 	}
 	for _, sent := range s.Saga.Results {
-		result := entityext.Result{Refusal: decodeRefusal(sent.Refusal), Body: r.bytes(sent.Body)}
+		result := model.Result{Refusal: decodeRefusal(sent.Refusal), Body: r.bytes(sent.Body)}
 		if m := sent.Reply; m != nil {
 			result.Reply = &recordv1.Payload{Type: m.Type, Data: r.bytes(m.Data)}
 		}
@@ -31,7 +31,7 @@ func decodeRefusal(r *workerproto.Rejection) *recordv1.Refusal {
 }
 
 // addSaga adds to a result what its handler has asked of sagas. The run may be nil.
-func (e *encoder) addSaga(result *workerproto.Result, run *entityext.SagaRun) {
+func (e *encoder) addSaga(result *workerproto.Result, run *model.SagaRun) {
 	if run == nil {
 		return
 	}
@@ -50,7 +50,7 @@ func (e *encoder) addSaga(result *workerproto.Result, run *entityext.SagaRun) {
 	}
 }
 
-func (e *encoder) request(r *entityext.Request) *workerproto.Request {
+func (e *encoder) request(r *model.Request) *workerproto.Request {
 	if r == nil {
 		return nil
 	}

@@ -8,9 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
 	"writ/base/fieldtype"
+	"writ/base/model"
 	"writ/base/workerproto"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
@@ -23,7 +22,7 @@ const maxTaskBytes = 1 << 20
 type taskRun struct {
 	task    *workerproto.Task
 	in, out *workerproto.Frame
-	def     *entity.Definition
+	def     *model.Definition
 	state   []byte
 	exists  bool
 	tables  tables
@@ -31,7 +30,7 @@ type taskRun struct {
 
 // runTask runs the steps of a task that arrived in the frame "in", and returns their results. It appends the
 // results' payloads to the response frame "out", and calls beginStep before each handler.
-func runTask(registry *entity.Registry, in *workerproto.Frame, task *workerproto.Task, out *workerproto.Frame, beginStep func()) (results []workerproto.Result) {
+func runTask(registry *model.Registry, in *workerproto.Frame, task *workerproto.Task, out *workerproto.Frame, beginStep func()) (results []workerproto.Result) {
 	r := &taskRun{task: task, in: in, out: out, def: registry.Kind(task.Kind), exists: task.Exists}
 	r.state, r.tables.pages = r.bytes(task.State), pages{r}
 	began := time.Now()
@@ -53,25 +52,25 @@ func (r *taskRun) bytes(s workerproto.Span) []byte {
 }
 
 func (r *taskRun) step(s *workerproto.Step) (result workerproto.Result) {
-	self, source := entity.Ref{Tenant: r.task.Tenant, Kind: r.task.Kind, ID: r.task.ID}, entity.Ref{}
+	self, source := model.Ref{Tenant: r.task.Tenant, Kind: r.task.Kind, ID: r.task.ID}, model.Ref{}
 	if s.Source.Kind != "" {
-		source = entity.Ref{Tenant: self.Tenant, Kind: s.Source.Kind, ID: s.Source.ID}
+		source = model.Ref{Tenant: self.Tenant, Kind: s.Source.Kind, ID: s.Source.ID}
 	}
-	c := entity.NewContext(self, source, time.UnixMicro(r.task.Time).UTC())
-	c.SetCaller(&entity.Caller{Client: s.Caller.Client, Source: s.Caller.Source, Timer: s.Caller.Timer, Job: s.Caller.Job, Entity: entity.Address(s.Requester)})
+	c := model.NewRun(self, source, time.UnixMicro(r.task.Time).UTC())
+	c.SetCaller(&model.Caller{Client: s.Caller.Client, Source: s.Caller.Source, Timer: s.Caller.Timer, Job: s.Caller.Job, Entity: model.Address(s.Requester)})
 	if s.Saga != nil {
-		entityext.SagaOf(c).Input = r.sagaInput(s)
+		c.Saga().Input = r.sagaInput(s)
 	}
 	c.SetTables(&r.tables)
-	entityext.SetTraceparent(c, s.Traceparent)
+	c.SetTraceparent(s.Traceparent)
 	c.SetReplies(replies{r, s})
 	if s.Due != 0 {
 		c.SetDue(time.UnixMicro(s.Due).UTC())
 	}
 	if s.Handler != workerproto.Query {
-		entityext.Of(c).Existence = entityext.Absent
+		c.Env().Existence = model.Absent
 		if r.exists {
-			entityext.Of(c).Existence = entityext.Present
+			c.Env().Existence = model.Present
 		}
 	}
 	defer func() {
@@ -110,7 +109,7 @@ func (r *taskRun) step(s *workerproto.Step) (result workerproto.Result) {
 }
 
 // open returns the handler of a step, and its decoded message.
-func (r *taskRun) open(s *workerproto.Step) (h *entity.Handler, message proto.Message, err error) {
+func (r *taskRun) open(s *workerproto.Step) (h *model.Handler, message proto.Message, err error) {
 	name, data := s.Message.Type, r.bytes(s.Message.Data)
 	switch s.Handler {
 	case workerproto.Command:
@@ -120,9 +119,9 @@ func (r *taskRun) open(s *workerproto.Step) (h *entity.Handler, message proto.Me
 	case workerproto.Query:
 		h = r.def.Query(name)
 	case workerproto.Deadline:
-		h = entityext.Of(r.def.Command(name)).Deadline
+		h = r.def.Command(name).Deadline
 	case workerproto.Saga:
-		h, data = entityext.Of(r.def.Command(name)).Steps, nil
+		h, data = r.def.Command(name).Steps, nil
 	case workerproto.Answer:
 		a := s.Answer
 		raw := &sinkv1.Answer{
@@ -144,17 +143,17 @@ func (r *taskRun) open(s *workerproto.Step) (h *entity.Handler, message proto.Me
 func failed(err error) workerproto.Result { return workerproto.Result{Error: new(err.Error())} }
 
 // refused converts the error that a handler has returned into the result that is sent to the node.
-func refused(c *entity.Context, role workerproto.Role, err error) (result workerproto.Result) {
-	notYet, _ := errors.AsType[*entity.Error](err)
-	rejected, _ := errors.AsType[*entity.Rejection](err)
-	for _, f := range entity.Fields(err) {
+func refused(c *model.Run, role workerproto.Role, err error) (result workerproto.Result) {
+	notYet, _ := errors.AsType[*model.Error](err)
+	rejected, _ := errors.AsType[*model.Rejection](err)
+	for _, f := range model.Fields(err) {
 		result.Invalid = append(result.Invalid, workerproto.FieldError(*f))
 	}
 	switch {
-	case errors.Is(err, entityext.ErrIgnored):
+	case errors.Is(err, model.ErrIgnored):
 		return workerproto.Result{Ignore: true, Logs: logLines(c)}
 	case result.Invalid != nil:
-	case notYet != nil && notYet.Reason == entity.NotYet:
+	case notYet != nil && notYet.Reason == model.NotYet:
 		result.NotYet = notYetOf(notYet)
 	case role == workerproto.Query:
 		result.Reject = &workerproto.Rejection{Message: err.Error()}

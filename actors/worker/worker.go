@@ -25,6 +25,7 @@ import (
 	"writ/actors/apps/manifest"
 	"writ/actors/entity"
 	"writ/base/credential"
+	"writ/base/model"
 )
 
 // App is a set of kinds that are deployed together.
@@ -95,7 +96,7 @@ func Run(ctx context.Context, cfg Config, app App) error {
 	if err != nil {
 		return err
 	}
-	registry, err := entity.NewRegistry(app.Kinds...)
+	registry, err := model.NewRegistry(app.Kinds...)
 	if err != nil {
 		return err
 	}

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/system"
 )
 
@@ -147,7 +147,7 @@ func (g *Guard) CheckSpace(bytes int64) error {
 // Admit returns an OVERLOADED error while the disk is low on space.
 func (g *Guard) Admit() error {
 	if reason := g.Reason(); reason != "" {
-		return entity.Errorf(entity.Overloaded, "%s", reason).With("limit", "disk").Retry(time.Second)
+		return model.Errorf(model.Overloaded, "%s", reason).With("limit", "disk").Retry(time.Second)
 	}
 	return nil
 }

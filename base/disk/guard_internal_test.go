@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/system"
 )
 
@@ -34,7 +34,7 @@ func TestDiskGuardStopsAdmissionBeforeTheDiskIsFull(t *testing.T) {
 	g.freeMin = free * 2 // as if the disk had filled up
 	g.check()
 	g.check()
-	if entity.ReasonOf(g.Admit()) != entity.Overloaded || handedOver != 1 {
+	if model.ReasonOf(g.Admit()) != model.Overloaded || handedOver != 1 {
 		t.Errorf("on a low disk: %v, handed over %d times; want OVERLOADED, once", g.Admit(), handedOver)
 	}
 	if _, err := os.Stat(g.ballast()); !errors.Is(err, fs.ErrNotExist) {
@@ -86,7 +86,7 @@ func TestDiskOfTheLogIsWatched(t *testing.T) {
 	}
 	g := NewGuard(dir, much/4*3, slog.New(slog.DiscardHandler), func() {})
 	g.check()
-	if err := g.Admit(); entity.ReasonOf(err) != entity.Overloaded || !strings.Contains(err.Error(), "log/") {
+	if err := g.Admit(); model.ReasonOf(err) != model.Overloaded || !strings.Contains(err.Error(), "log/") {
 		t.Errorf("got %v, want a refusal that names the log", err)
 	}
 }

@@ -3,7 +3,7 @@ package format
 import (
 	"fmt"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 // Require returns nil if the active format has a feature, which is one of this package's constants. Otherwise
@@ -16,11 +16,11 @@ func Require(active, feature uint32, what string) error {
 	return fmt.Errorf(`%s needs format %d, and the active format is %d: upgrade all nodes, then run "writ cluster upgrade"`, what, feature, active)
 }
 
-// RequireAs is like [Require], but its error is an [entity.Error] with the given reason. Use
-// [entity.NotExecuted] for work that should wait for the upgrade, and [entity.Invalid] for an operator's request.
-func RequireAs(reason entity.Reason, active, feature uint32, what string) error {
+// RequireAs is like [Require], but its error is a [model.Error] with the given reason. Use
+// [model.NotExecuted] for work that should wait for the upgrade, and [model.Invalid] for an operator's request.
+func RequireAs(reason model.Reason, active, feature uint32, what string) error {
 	if err := Require(active, feature, what); err != nil {
-		return entity.Errorf(reason, "%v", err)
+		return model.Errorf(reason, "%v", err)
 	}
 	return nil
 }

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sort"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -20,7 +20,7 @@ const (
 
 // Loss names a lane of which one end lacks events that the other has recorded.
 type Loss struct {
-	Source, Destination entity.Ref
+	Source, Destination model.Ref
 	// AtSource is set if the source lacks them.
 	AtSource bool
 }

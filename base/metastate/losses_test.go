@@ -6,15 +6,15 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/base/metastate"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 func TestLossesOutliveLaterRestoresWithinALimit(t *testing.T) {
 	var many []metastate.Loss
 	for i := range 20_000 {
-		many = append(many, metastate.Loss{Source: entity.Ref{Kind: "order", ID: strconv.Itoa(i)}, AtSource: true})
+		many = append(many, metastate.Loss{Source: model.Ref{Kind: "order", ID: strconv.Itoa(i)}, AtSource: true})
 	}
 	otherEnd := metastate.Loss{Source: many[0].Source}
 	state := &nodev1.MetaState{}

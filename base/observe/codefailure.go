@@ -14,7 +14,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/base/textutil"
 	nodev1 "writ/proto/writ/node/v1"
@@ -70,7 +70,9 @@ var (
 	// opening matches the first words of a message, which seldom hold its variable parts.
 	opening = regexp.MustCompile(`^(the handler failed: |in a worker: )*([\pL]+\b[ .]?){0,3}`)
 	// ownFrames matches the frames of a Go stack that recover the panic, and those with which Writ has called the code.
-	ownFrames = regexp.MustCompile(`(?s)^goroutine .*\npanic\([^\n]*\n[^\n]*\n|\nwrit/actors/(entity\.\(\*Handler\)\.Call|worker\.functionBody\.run)\(.*`)
+	// A worker of 0.13.0 has its Handler in package entity.
+	ownFrames = regexp.MustCompile(`(?s)^goroutine .*\npanic\([^\n]*\n[^\n]*\n|` +
+		`\nwrit/((base/model|actors/entity)\.\(\*Handler\)\.Call|actors/worker\.functionBody\.run)\(.*`)
 )
 
 // placeOf groups failures by their stacks and wordings.
@@ -127,7 +129,7 @@ func kept(text string) string {
 }
 
 // Add records a failure. It does nothing if the log is nil.
-func (l *FailureLog) Add(ref entity.Ref, code FailedCode, cause FailureCause) {
+func (l *FailureLog) Add(ref model.Ref, code FailedCode, cause FailureCause) {
 	if l == nil {
 		return
 	}

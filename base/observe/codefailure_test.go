@@ -7,11 +7,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-func order(id string) entity.Ref { return entity.Ref{Tenant: "default", Kind: "order", ID: id} }
+func order(id string) model.Ref { return model.Ref{Tenant: "default", Kind: "order", ID: id} }
 
 func TestAFrequentFailureDoesNotPushOutARareOne(t *testing.T) {
 	const floods = 1000

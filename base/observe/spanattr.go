@@ -4,7 +4,7 @@ import (
 	"errors"
 	"log/slog"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -20,7 +20,7 @@ import (
 // therefore appears in the trace of its command.
 
 // EntityAttrs returns the attributes that identify an entity, with names that start with prefix.
-func EntityAttrs(prefix string, ref entity.Ref) []slog.Attr {
+func EntityAttrs(prefix string, ref model.Ref) []slog.Attr {
 	return []slog.Attr{
 		slog.String(prefix+".tenant", ref.Tenant), slog.String(prefix+".kind", ref.Kind), slog.String(prefix+".id", ref.ID),
 	}

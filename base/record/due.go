@@ -3,7 +3,7 @@ package record
 import (
 	"cmp"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 // Position is a place in an index of due times. The zero value is the start.
@@ -25,7 +25,7 @@ func (p Position) Before(q Position) bool { return p.Compare(q) < 0 }
 // DueTimer is what an index of due times says about a timer.
 type DueTimer struct {
 	Position
-	Entity entity.Ref
+	Entity model.Ref
 	Name   string
 	// SetAt is the timer's field of that name. Only the index of finished work has it.
 	SetAt int64

@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"strings"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -48,7 +48,7 @@ func SaysStopped(failure string) bool {
 	return strings.HasPrefix(failure, StoppedPrefix) || strings.Contains(failure, " is not the one that was read so far")
 }
 
-var unfinishedReply = regexp.MustCompile(`(^|: )(` + entity.ReplyTimeout + `|` + entity.ReplyAbandoned + `): `)
+var unfinishedReply = regexp.MustCompile(`(^|: )(` + model.ReplyTimeout + `|` + model.ReplyAbandoned + `): `)
 
 // ReplyUnfinished reports whether the reason of a source's rejected record says that a deferred reply ended
 // without a result. Records have a field for that from format 5 on.

@@ -3,7 +3,7 @@ package record
 import (
 	"strings"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -63,11 +63,11 @@ func RoleOf(name string, timer *recordv1.Timer) TimerRole {
 		return PostponedRequest
 	case timer.GetClaim() != nil:
 		return KeyClaim
-	case strings.HasPrefix(name, entity.SchedulePrefix):
+	case strings.HasPrefix(name, model.SchedulePrefix):
 		return Schedule
 	case timer != nil:
 		return OrdinaryTimer
-	case entity.IsReplyTimer(name):
+	case model.IsReplyTimer(name):
 		return PendingReply
 	}
 	switch name[:max(0, len(name)-SagaIDLength)] {

@@ -6,7 +6,7 @@ import (
 	"math"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 // This file defines the limits of a node's API, and the HTTP/2 settings that the gRPC server and the connections
@@ -81,7 +81,7 @@ func (l Limits) Validate() error {
 		{"ConnectionStreams", int64(l.ConnectionStreams)},
 		{"Connections", int64(l.Connections)},
 	} {
-		errs = append(errs, entity.CheckLimit("gateway."+v.field, v.value))
+		errs = append(errs, model.CheckLimit("gateway."+v.field, v.value))
 	}
 	if int64(l.ConnectionStreams) > math.MaxUint32 { // HTTP/2 sends it as 32 bits
 		errs = append(errs, fmt.Errorf("limit gateway.ConnectionStreams must be at most %d, is %d", uint32(math.MaxUint32), l.ConnectionStreams))

@@ -13,12 +13,12 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 // This file converts between the errors of this process and gRPC statuses.
 //
-// Inside the process, an error is an *[entity.Error] or a context's error. On the wire it is a status from the table in
+// Inside the process, an error is a *[model.Error] or a context's error. On the wire it is a status from the table in
 // status.go, with a google.rpc.ErrorInfo whose domain is "writ". Messages and details are truncated, so that the
 // trailers of an error fit the 8 KiB that the strictest gRPC clients accept.
 
@@ -41,7 +41,7 @@ const ExpectedTenantDetail = "expected_tenant"
 
 // outcome holds the gRPC status code and the default retry delay for one error reason.
 type outcome struct {
-	reason entity.Reason
+	reason model.Reason
 	code   codes.Code
 	// retry is the default delay in RetryInfo. If it is 0, a retry does not help, and no RetryInfo is sent.
 	retry time.Duration
@@ -52,28 +52,28 @@ type outcome struct {
 func outcomes() []outcome {
 	return []outcome{
 		// Not executed; fix the call.
-		{entity.Invalid, codes.InvalidArgument, 0},
-		{entity.TooLarge, codes.InvalidArgument, 0},
-		{entity.KeyReused, codes.Aborted, 0},
-		{entity.VersionMismatch, codes.Aborted, 0},
-		{entity.Cancelled, codes.FailedPrecondition, 0},
-		{entity.Unauthenticated, codes.Unauthenticated, 0},
-		{entity.Denied, codes.PermissionDenied, 0},
-		{entity.HandlerPanic, codes.Internal, 0},
+		{model.Invalid, codes.InvalidArgument, 0},
+		{model.TooLarge, codes.InvalidArgument, 0},
+		{model.KeyReused, codes.Aborted, 0},
+		{model.VersionMismatch, codes.Aborted, 0},
+		{model.Cancelled, codes.FailedPrecondition, 0},
+		{model.Unauthenticated, codes.Unauthenticated, 0},
+		{model.Denied, codes.PermissionDenied, 0},
+		{model.HandlerPanic, codes.Internal, 0},
 		// These reasons mean that the command was not executed, and can be retried later with the same key.
-		{entity.NotExecuted, codes.Unavailable, 50 * time.Millisecond},
-		{entity.Overloaded, codes.ResourceExhausted, 200 * time.Millisecond},
-		{entity.NotYet, codes.Unavailable, time.Second},
+		{model.NotExecuted, codes.Unavailable, 50 * time.Millisecond},
+		{model.Overloaded, codes.ResourceExhausted, 200 * time.Millisecond},
+		{model.NotYet, codes.Unavailable, time.Second},
 		// Not decided yet: ask Outcome.
-		{entity.InFlight, codes.Aborted, 100 * time.Millisecond},
+		{model.InFlight, codes.Aborted, 100 * time.Millisecond},
 		// The outcome is unknown: retry with the same key, or check manually.
-		{entity.OutcomeUnknown, codes.Unavailable, 50 * time.Millisecond},
-		{entity.Expired, codes.FailedPrecondition, 0},
+		{model.OutcomeUnknown, codes.Unavailable, 50 * time.Millisecond},
+		{model.Expired, codes.FailedPrecondition, 0},
 	}
 }
 
 // byReason looks up a reason in the table.
-func byReason(reason entity.Reason) (outcome, bool) {
+func byReason(reason model.Reason) (outcome, bool) {
 	for _, o := range outcomes() {
 		if o.reason == reason {
 			return o, true
@@ -100,7 +100,7 @@ func ErrorProto(err error) *spb.Status {
 	if prepared, ok := errors.AsType[*PreparedError](err); ok {
 		return prepared.message
 	}
-	var e *entity.Error
+	var e *model.Error
 	switch {
 	case errors.As(err, &e):
 		if o, ok := byReason(e.Reason); ok {
@@ -111,10 +111,10 @@ func ErrorProto(err error) *spb.Status {
 	case errors.Is(err, context.Canceled):
 		return status.New(codes.Canceled, "the call was cancelled before the outcome was known: retry with the same key").Proto()
 	}
-	return ErrorProto(entity.Errorf(entity.OutcomeUnknown, "internal error in the node, see its log: retry with the same key"))
+	return ErrorProto(model.Errorf(model.OutcomeUnknown, "internal error in the node, see its log: retry with the same key"))
 }
 
-func (o outcome) status(e *entity.Error) *spb.Status {
+func (o outcome) status(e *model.Error) *spb.Status {
 	st := &spb.Status{Code: int32(o.code), Message: truncateText(e.Message)}
 	addDetail(st, &errdetails.ErrorInfo{Reason: string(o.reason), Domain: ErrorDomain, Metadata: limitDetails(e.Details)})
 	retry := e.RetryAfter
@@ -127,7 +127,7 @@ func (o outcome) status(e *entity.Error) *spb.Status {
 	return st
 }
 
-// FromStatus converts the error of a call to another node into an *[entity.Error]. The caller passes true for
+// FromStatus converts the error of a call to another node into a *[model.Error]. The caller passes true for
 // "sent" if any part of the call may have left this node.
 //
 // If the call failed because ctx has ended, FromStatus returns a context error instead, unless the cause is
@@ -155,14 +155,14 @@ func FromStatus(ctx context.Context, err error, sent bool) error {
 		text = ErrSuperseded.Error()
 	}
 	if sent {
-		return entity.Errorf(entity.OutcomeUnknown, "the link to the node failed: %s", text)
+		return model.Errorf(model.OutcomeUnknown, "the link to the node failed: %s", text)
 	}
-	return entity.Errorf(entity.NotExecuted, "the node could not be reached: %s", text)
+	return model.Errorf(model.NotExecuted, "the node could not be reached: %s", text)
 }
 
 // decode reads a status that Writ created, and returns nil for any other. A
 // reason that this version does not recognize counts as an unknown outcome.
-func decode(st *status.Status) *entity.Error {
+func decode(st *status.Status) *model.Error {
 	var info *errdetails.ErrorInfo
 	var retry time.Duration
 	for _, d := range st.Details() {
@@ -178,14 +178,14 @@ func decode(st *status.Status) *entity.Error {
 	if info == nil {
 		return nil
 	}
-	e := &entity.Error{
-		Reason:     entity.Reason(info.GetReason()),
+	e := &model.Error{
+		Reason:     model.Reason(info.GetReason()),
 		Message:    truncateText(st.Message()),
 		RetryAfter: retry,
 		Details:    limitDetails(info.GetMetadata()),
 	}
 	if _, known := byReason(e.Reason); !known || info.GetMetadata()[outcomeDetail] == outcomeRejected {
-		return entity.Errorf(entity.OutcomeUnknown, "the node gave an answer that this version does not know: %s: %s",
+		return model.Errorf(model.OutcomeUnknown, "the node gave an answer that this version does not know: %s: %s",
 			ShortText(info.GetReason(), reasonBytes), e.Message).Retry(retry)
 	}
 	return e

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 )
 
@@ -32,24 +32,24 @@ func TestFromStatusOfOthers(t *testing.T) {
 		sent bool
 		want error
 	}{
-		"unavailable, not sent": {t.Context(), unavailable, false, &entity.Error{Reason: entity.NotExecuted}},
-		"unavailable, sent":     {t.Context(), unavailable, true, &entity.Error{Reason: entity.OutcomeUnknown}},
-		"deadline of the peer":  {t.Context(), status.Error(codes.DeadlineExceeded, ""), true, &entity.Error{Reason: entity.OutcomeUnknown}},
+		"unavailable, not sent": {t.Context(), unavailable, false, &model.Error{Reason: model.NotExecuted}},
+		"unavailable, sent":     {t.Context(), unavailable, true, &model.Error{Reason: model.OutcomeUnknown}},
+		"deadline of the peer":  {t.Context(), status.Error(codes.DeadlineExceeded, ""), true, &model.Error{Reason: model.OutcomeUnknown}},
 		"our deadline there":    {bounded, status.Error(codes.DeadlineExceeded, ""), true, context.DeadlineExceeded},
-		"our deadline, unsent":  {bounded, status.Error(codes.DeadlineExceeded, ""), false, &entity.Error{Reason: entity.NotExecuted}},
-		"pool closed":           {t.Context(), status.Error(codes.Canceled, ""), false, &entity.Error{Reason: entity.NotExecuted}},
-		"internal, sent":        {t.Context(), status.Error(codes.Internal, "x"), true, &entity.Error{Reason: entity.OutcomeUnknown}},
-		"not a status":          {t.Context(), errors.New("x"), true, &entity.Error{Reason: entity.OutcomeUnknown}},
+		"our deadline, unsent":  {bounded, status.Error(codes.DeadlineExceeded, ""), false, &model.Error{Reason: model.NotExecuted}},
+		"pool closed":           {t.Context(), status.Error(codes.Canceled, ""), false, &model.Error{Reason: model.NotExecuted}},
+		"internal, sent":        {t.Context(), status.Error(codes.Internal, "x"), true, &model.Error{Reason: model.OutcomeUnknown}},
+		"not a status":          {t.Context(), errors.New("x"), true, &model.Error{Reason: model.OutcomeUnknown}},
 		"caller gone":           {gone, status.Error(codes.Canceled, ""), true, context.Canceled},
-		"another domain":        {t.Context(), withInfo(codes.InvalidArgument, "INVALID", "example.com"), true, &entity.Error{Reason: entity.OutcomeUnknown}},
-		"a newer reason":        {t.Context(), withInfo(codes.InvalidArgument, "NEW_WORD", "writ"), true, &entity.Error{Reason: entity.OutcomeUnknown}},
-		"ours":                  {t.Context(), withInfo(codes.Unavailable, "NOT_EXECUTED", "writ"), true, &entity.Error{Reason: entity.NotExecuted}},
-		"ours, caller gone":     {gone, withInfo(codes.Unavailable, "NOT_EXECUTED", "writ"), true, &entity.Error{Reason: entity.NotExecuted}},
+		"another domain":        {t.Context(), withInfo(codes.InvalidArgument, "INVALID", "example.com"), true, &model.Error{Reason: model.OutcomeUnknown}},
+		"a newer reason":        {t.Context(), withInfo(codes.InvalidArgument, "NEW_WORD", "writ"), true, &model.Error{Reason: model.OutcomeUnknown}},
+		"ours":                  {t.Context(), withInfo(codes.Unavailable, "NOT_EXECUTED", "writ"), true, &model.Error{Reason: model.NotExecuted}},
+		"ours, caller gone":     {gone, withInfo(codes.Unavailable, "NOT_EXECUTED", "writ"), true, &model.Error{Reason: model.NotExecuted}},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			got := rpc.FromStatus(tt.ctx, tt.err, tt.sent)
-			if entity.ReasonOf(got) != entity.ReasonOf(tt.want) || entity.ReasonOf(tt.want) == "" && !errors.Is(got, tt.want) {
+			if model.ReasonOf(got) != model.ReasonOf(tt.want) || model.ReasonOf(tt.want) == "" && !errors.Is(got, tt.want) {
 				t.Errorf("got %v, want %v", got, tt.want)
 			}
 		})
@@ -67,7 +67,7 @@ func withInfo(code codes.Code, reason, domain string) error {
 // FuzzFromStatus: whatever another node sends, the result is an error of this
 // process within the bounds, and turning it back and forth changes nothing.
 func FuzzFromStatus(f *testing.F) {
-	seed, err := proto.Marshal(status.Convert(rpc.ToStatus(entity.Errorf(entity.NotExecuted, "no leader").With("leader", "n2"))).Proto())
+	seed, err := proto.Marshal(status.Convert(rpc.ToStatus(model.Errorf(model.NotExecuted, "no leader").With("leader", "n2"))).Proto())
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -83,7 +83,7 @@ func FuzzFromStatus(f *testing.F) {
 		if proto.Unmarshal(data, st) != nil || st.GetCode() == 0 {
 			return
 		}
-		var first, second *entity.Error
+		var first, second *model.Error
 		if !errors.As(rpc.FromStatus(t.Context(), status.ErrorProto(st), sent), &first) {
 			t.Fatal("not an entity error")
 		}

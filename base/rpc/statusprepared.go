@@ -4,19 +4,19 @@ import (
 	spb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc/status"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
-// PreparedError is an *[entity.Error] whose status has been encoded in advance, so that it is cheap to send to
+// PreparedError is a *[model.Error] whose status has been encoded in advance, so that it is cheap to send to
 // many callers. The functions of this package pass it through. Nobody may change it.
 type PreparedError struct {
-	cause   *entity.Error
+	cause   *model.Error
 	message *spb.Status
 	status  *status.Status
 }
 
 // PrepareError encodes an error.
-func PrepareError(e *entity.Error) *PreparedError {
+func PrepareError(e *model.Error) *PreparedError {
 	message := ErrorProto(e)
 	return &PreparedError{e, message, status.FromProto(message)}
 }

@@ -9,7 +9,7 @@ import (
 	spb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc/status"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -27,9 +27,9 @@ const (
 // response and all replays are identical.
 func RejectionStatus(answer *writv1.SubmitResponse) *spb.Status {
 	stored := answer.GetRejection()
-	code := entity.Code(stored.GetCode())
+	code := model.Code(stored.GetCode())
 	if !code.Valid() {
-		code = entity.FailedPrecondition
+		code = model.FailedPrecondition
 	}
 	details := map[string]string{
 		outcomeDetail: outcomeRejected,
@@ -37,7 +37,7 @@ func RejectionStatus(answer *writv1.SubmitResponse) *spb.Status {
 	}
 	// The handler's details need no size check here, because the runtime limited them when it stored the
 	// rejection.
-	maps.Copy(details, entity.OwnDetails(ErrorInfo(stored).GetMetadata()))
+	maps.Copy(details, model.OwnDetails(ErrorInfo(stored).GetMetadata()))
 	if at := answer.GetAcceptedAt(); at != nil {
 		details[acceptedAtDetail] = at.AsTime().Format(time.RFC3339Nano)
 	}
@@ -62,11 +62,11 @@ func ErrorInfo(st *spb.Status) *errdetails.ErrorInfo {
 }
 
 // RejectionOf returns the rejection in a response, or nil if the command was executed.
-func RejectionOf(answer *writv1.SubmitResponse) *entity.Rejection {
+func RejectionOf(answer *writv1.SubmitResponse) *model.Rejection {
 	st := answer.GetRejection()
 	if st == nil {
 		return nil
 	}
 	info := ErrorInfo(st)
-	return (&entity.Rejection{Code: entity.Code(st.GetCode()), Reason: info.GetReason(), Message: st.GetMessage()}).With(entity.OwnDetails(info.GetMetadata()))
+	return (&model.Rejection{Code: model.Code(st.GetCode()), Reason: info.GetReason(), Message: st.GetMessage()}).With(model.OwnDetails(info.GetMetadata()))
 }

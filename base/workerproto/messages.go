@@ -304,7 +304,7 @@ func (r *Result) Succeeded() bool {
 // EndsTask reports whether the worker must skip the task's remaining steps after this result.
 func (r *Result) EndsTask() bool { return r.Delete || r.Error != nil || r.Need != nil }
 
-// Rejection is the wire form of entity.Rejection.
+// Rejection is the wire form of model.Rejection.
 type Rejection struct {
 	Code    uint32            `json:"code,omitempty"`
 	Reason  string            `json:"reason,omitempty"`
@@ -312,7 +312,7 @@ type Rejection struct {
 	Details map[string]string `json:"details,omitempty"`
 }
 
-// FieldError is the wire form of entity.FieldError.
+// FieldError is the wire form of model.FieldError.
 type FieldError struct {
 	Field   string `json:"field"`
 	Problem string `json:"problem"`
@@ -356,7 +356,7 @@ type TimerChange struct {
 	MoveTo *int64 `json:"move_to,omitempty"`
 }
 
-// Timer is the wire form of entity.Timer.
+// Timer is the wire form of model.Timer.
 type Timer struct {
 	At      *int64   `json:"at,omitempty"`
 	After   int64    `json:"after,omitempty"`
@@ -371,7 +371,7 @@ type Timer struct {
 	CatchUp string   `json:"catch_up,omitempty"`
 }
 
-// CatchUps returns the wire names of the entity.CatchUp constants, indexed by their values.
+// CatchUps returns the wire names of the model.CatchUp constants, indexed by their values.
 func CatchUps() []string { return []string{"", "skip", "all", "once"} }
 
 // JournalChange appends to a journal, or clears it if Event is nil.

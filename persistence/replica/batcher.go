@@ -9,9 +9,9 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/base/fault"
 	"writ/base/format"
+	"writ/base/model"
 	"writ/base/syncutil"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
@@ -93,7 +93,7 @@ func (b *batcher) add(rec *recordv1.Record, done func(error), timeout time.Durat
 	if rec != nil {
 		encoded, err := proto.Marshal(rec)
 		if err != nil {
-			it.refused = entity.Errorf(entity.NotExecuted, "record cannot be encoded: %v", err)
+			it.refused = model.Errorf(model.NotExecuted, "record cannot be encoded: %v", err)
 		}
 		it.record = encoded
 	}
@@ -176,7 +176,7 @@ func (b *batcher) propose() {
 				next.request = b.submit(b.leadership.term, nil)
 			default:
 				if err := fault.Point(fault.BeforePropose); err != nil {
-					next.err = entity.Errorf(entity.NotExecuted, "not proposed: %v", err)
+					next.err = model.Errorf(model.NotExecuted, "not proposed: %v", err)
 					break
 				}
 				next.request = b.submit(b.leadership.term, b.encode(next))
@@ -248,7 +248,7 @@ func (b *batcher) settle() {
 	for next := range b.proposed {
 		results := b.wait(next)
 		if err := fault.Point(fault.AfterCommit); err != nil {
-			next.err = entity.Errorf(entity.OutcomeUnknown, "the commit result is unknown: %v", err)
+			next.err = model.Errorf(model.OutcomeUnknown, "the commit result is unknown: %v", err)
 		}
 		b.inFlight.Add(-1)
 		syncutil.Signal(b.answered)
@@ -302,7 +302,7 @@ func (b *batcher) wait(next *batch) []error {
 		select {
 		case <-r.done:
 		case <-time.After(answerGrace):
-			next.err = entity.Errorf(entity.OutcomeUnknown, "leadership was lost: %v", context.Cause(b.leadership.ctx))
+			next.err = model.Errorf(model.OutcomeUnknown, "leadership was lost: %v", context.Cause(b.leadership.ctx))
 			return nil
 		}
 	}
@@ -344,7 +344,7 @@ func (b *batcher) deliver(next *batch, results []error) {
 // its term, another leader has taken over, so result also ends the Leadership.
 func (b *batcher) result(results []error, i int) error {
 	if i >= len(results) {
-		return entity.Errorf(entity.OutcomeUnknown, "the state machine gave no answer to record %d", i)
+		return model.Errorf(model.OutcomeUnknown, "the state machine gave no answer to record %d", i)
 	}
 	if results[i] != nil && persistence.Refused(results[i]) == "term" {
 		b.leadership.end(errSuperseded)
@@ -356,7 +356,7 @@ func (b *batcher) ended() error {
 	if err := b.leadership.checkSeal(); err != nil {
 		return err
 	}
-	return entity.Errorf(entity.NotExecuted, "leadership of shard %d was lost: %v", b.leadership.shard, context.Cause(b.leadership.ctx))
+	return model.Errorf(model.NotExecuted, "leadership of shard %d was lost: %v", b.leadership.shard, context.Cause(b.leadership.ctx))
 }
 
 // entryHeader appends the first fields of an Entry: its format and its log time.

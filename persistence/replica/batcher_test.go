@@ -11,8 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/base/format"
+	"writ/base/model"
 	"writ/persistence/consensus"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -58,7 +58,7 @@ func (b *bench) note(name string) func(error) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		if err != nil {
-			name += " " + string(entity.ReasonOf(err))
+			name += " " + string(model.ReasonOf(err))
 		}
 		b.answers = append(b.answers, name)
 	}
@@ -154,7 +154,7 @@ func TestBarriersRideWithRecords(t *testing.T) {
 		if diff := cmp.Diff(want, kinds); diff != "" {
 			t.Error(diff)
 		}
-		refused := entity.Errorf(entity.NotExecuted, "no").With("refused", "version")
+		refused := model.Errorf(model.NotExecuted, "no").With("refused", "version")
 		f.results = []error{refused, nil}
 		close(f.done)
 		b.want(t, "b0", "b1", "1 NOT_EXECUTED", "b2", "2", "b3")
@@ -230,7 +230,7 @@ func TestRefusedTermEndsLeadership(t *testing.T) {
 		b.propose("1")
 		synctest.Wait()
 		f := <-b.proposed
-		f.results = []error{entity.Errorf(entity.NotExecuted, "no").With("refused", "term")}
+		f.results = []error{model.Errorf(model.NotExecuted, "no").With("refused", "term")}
 		close(f.done)
 		b.want(t, "1 NOT_EXECUTED")
 		if b.leadership.ctx.Err() == nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/test/helpers/virtual"
 )
 
@@ -88,7 +88,7 @@ func testFailedReplicaHandsOver(t *testing.T) {
 	r.fail(errors.New("the disk is full"))
 	c.leadership(0, l.Term()+1)
 	t.Logf("takeover in %v", time.Since(began))
-	if err := propose(l, commitOf("e", 1, "y")); entity.ReasonOf(err) != entity.NotExecuted {
+	if err := propose(l, commitOf("e", 1, "y")); model.ReasonOf(err) != model.NotExecuted {
 		t.Errorf("a record under the leadership of a failed replica: %v", err)
 	}
 	if s := r.Status(); s.State != Failed || s.Reason == "" {
@@ -134,8 +134,8 @@ func testOverflowFailsTheReplica(t *testing.T) {
 	for i := 0; err == nil && i < 100; i++ {
 		err = propose(l, commitOf(fmt.Sprintf("e%d", i), 0, string(make([]byte, 100<<10))))
 	}
-	if entity.ReasonOf(err) != entity.OutcomeUnknown {
-		t.Errorf("the record that overflowed: %v, want %s", err, entity.OutcomeUnknown)
+	if model.ReasonOf(err) != model.OutcomeUnknown {
+		t.Errorf("the record that overflowed: %v, want %s", err, model.OutcomeUnknown)
 	}
 	if s := c.host("a").Replica(0).Status(); s.State != Failed {
 		t.Errorf("the replica stands as %s", s.State)
@@ -172,8 +172,8 @@ func startBreakable(t *testing.T, change func(*Config)) (*cluster, map[string]*b
 // unknown reports whether a record met the outcome of one that a disk has swallowed. If its
 // leadership was over before, it was not even proposed.
 func unknown(err error, over bool) bool {
-	reason := entity.ReasonOf(err)
-	return reason == entity.OutcomeUnknown || over && reason == entity.NotExecuted
+	reason := model.ReasonOf(err)
+	return reason == model.OutcomeUnknown || over && reason == model.NotExecuted
 }
 
 func TestFailingLogDiskFailsAllReplicasOfTheNode(t *testing.T) {
@@ -188,7 +188,7 @@ func testFailingLogDiskFailsAllReplicasOfTheNode(t *testing.T) {
 	disks[node].broken.Store(true)
 	over := l.Context().Err() != nil
 	if err := propose(l, commitOf("e", 1, "y")); !unknown(err, over) {
-		t.Errorf("a record on a failing disk: %v, want %s", err, entity.OutcomeUnknown)
+		t.Errorf("a record on a failing disk: %v, want %s", err, model.OutcomeUnknown)
 	}
 	for shard := range uint32(2) {
 		eventually(t, "failure", func() bool { return c.host(node).Replica(shard).Status().State == Failed })
@@ -214,7 +214,7 @@ func testHangingLogDiskMovesLeadershipAndComesBack(t *testing.T) {
 	l.Propose(commitOf("e", 1, "y"), func(err error) { result <- err })
 	c.leadership(0, l.Term()+1)
 	if err := <-result; !unknown(err, over) {
-		t.Errorf("a record on a hanging disk: %v, want %s", err, entity.OutcomeUnknown)
+		t.Errorf("a record on a hanging disk: %v, want %s", err, model.OutcomeUnknown)
 	}
 	c.write(0, "f", 0, "z")
 	disks[node].hang.Store(nil)

@@ -58,6 +58,6 @@
 // A failed log store may leave goroutines blocked inside pebble, and only a restart
 // recovers from it.
 //
-// A proposal has one of three results: nil (committed and applied), entity.NotExecuted (it
-// never will be), or entity.OutcomeUnknown.
+// A proposal has one of three results: nil (committed and applied), model.NotExecuted (it
+// never will be), or model.OutcomeUnknown.
 package replica

@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"writ/actors/entity"
 	"writ/base/format"
+	"writ/base/model"
 	"writ/base/socket"
 	"writ/base/testutil"
 	"writ/persistence/consensus"
@@ -295,7 +295,7 @@ func commitOf(id string, version uint64, value string) *recordv1.Record {
 	}}}
 }
 
-func refOf(id string) entity.Ref { return entity.Ref{Tenant: "t", Kind: "k", ID: id} }
+func refOf(id string) model.Ref { return model.Ref{Tenant: "t", Kind: "k", ID: id} }
 
 // write commits an entity's state, following the leadership. A write whose outcome is
 // unknown is done if it is found afterwards.

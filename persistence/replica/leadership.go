@@ -7,8 +7,8 @@ import (
 	"log/slog"
 	"time"
 
-	"writ/actors/entity"
 	"writ/base/fault"
+	"writ/base/model"
 	"writ/base/syncutil"
 	"writ/persistence/consensus"
 	recordv1 "writ/proto/writ/record/v1"
@@ -169,12 +169,12 @@ func (r *Replica) startTerm(term uint64) error {
 
 // answerTo converts the Raft error of a proposal into a NotExecuted or OutcomeUnknown error for the proposer.
 // It also reports whether the error means that leadership is lost.
-func answerTo(err error) (e *entity.Error, lost bool) {
+func answerTo(err error) (e *model.Error, lost bool) {
 	switch {
 	case errors.Is(err, consensus.ErrNotLeader):
-		return entity.Errorf(entity.NotExecuted, "not proposed: %v", err), true
+		return model.Errorf(model.NotExecuted, "not proposed: %v", err), true
 	case errors.Is(err, consensus.ErrBusy):
-		return entity.Errorf(entity.NotExecuted, "not proposed: %v", err), false
+		return model.Errorf(model.NotExecuted, "not proposed: %v", err), false
 	}
-	return entity.Errorf(entity.OutcomeUnknown, "proposed, but the commit result is unknown: %v", err), true
+	return model.Errorf(model.OutcomeUnknown, "proposed, but the commit result is unknown: %v", err), true
 }

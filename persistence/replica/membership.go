@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence/consensus"
 )
 
@@ -16,7 +16,7 @@ import (
 // presumed leader and its term.
 func (g *group) errNotLeader() error {
 	v := g.view()
-	e := entity.Errorf(entity.NotExecuted, "this node does not lead shard %d", g.key.Shard)
+	e := model.Errorf(model.NotExecuted, "this node does not lead shard %d", g.key.Shard)
 	return e.With("leader", v.Leader.Node).With("term", fmt.Sprint(v.Term))
 }
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence/replica/internal/raftlog"
 	"writ/test/helpers/virtual"
 )
@@ -90,7 +90,7 @@ func testLearnerGetsTheFileWhenTheLogIsTrimmed(t *testing.T) {
 		if node, _ := c.leadership(0, 0); node == "b" {
 			follower = leader
 		}
-		return entity.ReasonOf(follower.Remove(ctx, c.server("nobody", 1))) == entity.NotExecuted
+		return model.ReasonOf(follower.Remove(ctx, c.server("nobody", 1))) == model.NotExecuted
 	})
 
 	// The received file is this replica's own across a restart.

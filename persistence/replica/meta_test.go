@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence/replica/internal/raftlog"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/virtual"
@@ -106,8 +106,8 @@ func testMetaUpdatesAreCompareAndSet(t *testing.T) {
 		}
 		eventually(t, "a refusal by "+name+" that names the leader", func() bool {
 			err := m.Update(ctx, func(*nodev1.MetaState) error { return nil })
-			var e *entity.Error
-			return errors.As(err, &e) && e.Reason == entity.NotExecuted && e.Details["leader"] == leader.self.Node
+			var e *model.Error
+			return errors.As(err, &e) && e.Reason == model.NotExecuted && e.Details["leader"] == leader.self.Node
 		})
 	}
 	unwilling := errors.New("unwilling")

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/socket"
 	"writ/test/helpers/virtual"
 )
@@ -126,7 +126,7 @@ func testSilentLeaderIsReplacedAndCannotAnswer(t *testing.T) {
 	took := time.Since(began)
 	t.Logf("takeover in %v", took)
 	c.write(0, "e", version, value)
-	if err := <-read; entity.ReasonOf(err) != entity.OutcomeUnknown && entity.ReasonOf(err) != entity.NotExecuted {
+	if err := <-read; model.ReasonOf(err) != model.OutcomeUnknown && model.ReasonOf(err) != model.NotExecuted {
 		t.Errorf("a barrier on the old leader: %v", err)
 	}
 	i.thaw(node)

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"testing"
 
-	"writ/actors/entity"
 	"writ/base/format"
+	"writ/base/model"
 	"writ/base/syncutil"
 	"writ/test/helpers/virtual"
 )
@@ -26,7 +26,7 @@ func testOldTermIsRefusedByTheStateMachine(t *testing.T) {
 		return c.host("a").Replica(0).submit(l.Term(), entry)
 	})
 	err := propose(stale, commitOf("e", 0, "x"))
-	if entity.ReasonOf(err) != entity.NotExecuted || !strings.Contains(err.Error(), "term") {
+	if model.ReasonOf(err) != model.NotExecuted || !strings.Contains(err.Error(), "term") {
 		t.Errorf("a record of an older term: %v", err)
 	}
 	if stale.Context().Err() == nil {
@@ -54,7 +54,7 @@ func testLeadershipRestartsWhenItsTermIsRefused(t *testing.T) {
 	if err := propose(next, commitOf("e", 0, "x")); err != nil {
 		t.Error(err)
 	}
-	if err := propose(l, commitOf("e", 1, "y")); entity.ReasonOf(err) != entity.NotExecuted {
+	if err := propose(l, commitOf("e", 1, "y")); model.ReasonOf(err) != model.NotExecuted {
 		t.Errorf("the ended leadership: %v", err)
 	}
 }
@@ -85,7 +85,7 @@ func testTransferOfLeadership(t *testing.T) {
 		if node, _ := c.leadership(0, 0); node == "a" {
 			follower = "b"
 		}
-		return entity.ReasonOf(c.host(follower).Replica(0).TransferLeadership(ctx, "c")) == entity.NotExecuted
+		return model.ReasonOf(c.host(follower).Replica(0).TransferLeadership(ctx, "c")) == model.NotExecuted
 	})
 }
 

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"writ/actors/entity"
 	"writ/base/fault"
+	"writ/base/model"
 	"writ/base/syncutil"
 	"writ/persistence"
 	"writ/persistence/replica/internal/raftlog"
@@ -153,7 +153,7 @@ func (s *splitting) create(id string) bool {
 				}
 				return true
 			}
-			unknown = unknown || entity.ReasonOf(err) == entity.OutcomeUnknown
+			unknown = unknown || model.ReasonOf(err) == model.OutcomeUnknown
 		}
 		if !syncutil.Sleep(s.t.Context(), time.Millisecond) {
 			return false

@@ -17,9 +17,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/base/format"
 	"writ/base/metastate"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/slowness"
 )
@@ -211,7 +211,7 @@ func (g *fakeGroup) elect(live func(Server) bool) {
 // change is a membership change on the leader; it fails where Raft would.
 func (g *fakeGroup) change(by string, live func(Server) bool, do func() error) error {
 	if g.leader.Node != by || !g.quorum(live) {
-		return entity.Errorf(entity.NotExecuted, "%s does not lead", by)
+		return model.Errorf(model.NotExecuted, "%s does not lead", by)
 	}
 	return do()
 }

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/syncutil"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -251,16 +251,16 @@ func (f *Formation) Init(ctx context.Context, dryRun bool) (*nodev1.InitResponse
 		return &nodev1.InitResponse{ClusterId: id}, nil
 	}
 	if !f.first(r.Name) {
-		return nil, entity.Errorf(entity.Invalid, "node %s is not the first of its --initial-nodes: give all initial nodes the same list, and ask one of them", r.Name)
+		return nil, model.Errorf(model.Invalid, "node %s is not the first of its --initial-nodes: give all initial nodes the same list, and ask one of them", r.Name)
 	}
 	c := f.takeCensus(ctx, r)
 	switch {
 	case c.existing != "":
 		return &nodev1.InitResponse{ClusterId: c.existing}, nil
 	case len(c.waiting) > 0:
-		return nil, entity.Errorf(entity.NotExecuted, "every initial node must answer and be empty: waiting for %s%s", strings.Join(c.waiting, "; "), networkHint)
+		return nil, model.Errorf(model.NotExecuted, "every initial node must answer and be empty: waiting for %s%s", strings.Join(c.waiting, "; "), networkHint)
 	case f.config.CannotFound != nil:
-		return nil, entity.Errorf(entity.Invalid, "%v", f.config.CannotFound)
+		return nil, model.Errorf(model.Invalid, "%v", f.config.CannotFound)
 	case !dryRun:
 		if err := f.decide(c); err != nil {
 			return nil, err
@@ -311,8 +311,8 @@ type answer struct {
 // problem describes why a node did not give its promise to form the cluster, beginning with the node's name.
 // It omits details that change between attempts, so that the text is logged only once.
 func (a answer) problem() string {
-	var e *entity.Error
-	if errors.As(a.err, &e) && e.Reason == entity.Denied {
+	var e *model.Error
+	if errors.As(a.err, &e) && e.Reason == model.Denied {
 		return a.node + ": " + e.Message
 	}
 	if errors.Is(a.err, errUnseen) {
@@ -345,7 +345,7 @@ func (f *Formation) ask(ctx context.Context, req *nodev1.PromiseRequest) []answe
 			defer cancel()
 			a.promise, a.err = f.config.Peers.Promise(callCtx, a.node, req)
 			if a.err == nil && (a.promise.GetNode() != a.node || a.promise.GetIncarnation() == "") {
-				a.err = entity.Errorf(entity.Denied, "a different node, %q, answers at its address", a.promise.GetNode())
+				a.err = model.Errorf(model.Denied, "a different node, %q, answers at its address", a.promise.GetNode())
 			}
 		}
 		answers[i] = a

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -254,7 +254,7 @@ func TestForeignClusterIsNamed(t *testing.T) {
 	}
 	// One that is promised elsewhere refuses by name too.
 	_, err := w.nodes["n1"].Promise(t.Context(), "n2", &nodev1.PromiseRequest{ClusterId: "other", From: "n1"})
-	if e := new(entity.Error); !errors.As(err, &e) || e.Reason != entity.Denied || e.Details[detailCluster] != "beefbeefbeefbeef" || e.Details[detailBound] != boundMember {
+	if e := new(model.Error); !errors.As(err, &e) || e.Reason != model.Denied || e.Details[detailCluster] != "beefbeefbeefbeef" || e.Details[detailBound] != boundMember {
 		t.Errorf("got %v", err)
 	}
 }
@@ -275,7 +275,7 @@ func TestJoinRefusedForGood(t *testing.T) {
 type refuser struct{ Founders }
 
 func (refuser) Register(context.Context, string, *nodev1.RegisterRequest) (*nodev1.RegisterResponse, error) {
-	return nil, entity.Errorf(entity.Denied, "no room")
+	return nil, model.Errorf(model.Denied, "no room")
 }
 
 type fixed []Member

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -69,9 +69,9 @@ func (f *Formation) join(ctx context.Context, r identityRecord, clusterID string
 		}
 	}
 	resp, err := registerWithAny(ctx, f.config.Peers, members, req)
-	var refusal *entity.Error
+	var refusal *model.Error
 	switch {
-	case errors.As(err, &refusal) && refusal.Reason == entity.Denied:
+	case errors.As(err, &refusal) && refusal.Reason == model.Denied:
 		return false, fmt.Errorf("join cluster %s: %s", clusterID, refusal.Message)
 	case err != nil:
 		f.notice.set(fmt.Sprintf("joining cluster %s: %s", clusterID, cause(err)))
@@ -124,7 +124,7 @@ func (f *Formation) rejoin(ctx context.Context, r identityRecord) (bool, error) 
 // registerWithAny asks the nodes in turn until one has registered the caller. If a node names the meta
 // group's leader, that leader is asked next.
 func registerWithAny(ctx context.Context, peers Founders, nodes []string, req *nodev1.RegisterRequest) (*nodev1.RegisterResponse, error) {
-	err := error(entity.Errorf(entity.NotExecuted, "no member can be reached"))
+	err := error(model.Errorf(model.NotExecuted, "no member can be reached"))
 	asked := map[string]bool{}
 	for queue := slices.Clone(nodes); len(queue) > 0; queue = queue[1:] {
 		node := queue[0]
@@ -140,10 +140,10 @@ func registerWithAny(ctx context.Context, peers Founders, nodes []string, req *n
 			return resp, nil
 		case callErr == nil && resp.GetLeader() != "":
 			queue = slices.Insert(queue, 1, resp.GetLeader())
-			err = entity.Errorf(entity.NotExecuted, "node %s, the leader of the meta group, does not answer", resp.GetLeader())
+			err = model.Errorf(model.NotExecuted, "node %s, the leader of the meta group, does not answer", resp.GetLeader())
 		case callErr == nil:
-			err = entity.Errorf(entity.NotExecuted, "the cluster's meta group has no leader")
-		case entity.ReasonOf(callErr) == entity.Denied:
+			err = model.Errorf(model.NotExecuted, "the cluster's meta group has no leader")
+		case model.ReasonOf(callErr) == model.Denied:
 			return nil, callErr
 		default:
 			err = callErr
@@ -154,7 +154,7 @@ func registerWithAny(ctx context.Context, peers Founders, nodes []string, req *n
 
 // cause returns the text of an error without its reason code.
 func cause(err error) string {
-	if e, ok := errors.AsType[*entity.Error](err); ok {
+	if e, ok := errors.AsType[*model.Error](err); ok {
 		return e.Message
 	}
 	return err.Error()

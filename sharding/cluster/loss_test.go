@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -344,7 +344,7 @@ func TestNothingIsFormedWithoutRaftState(t *testing.T) {
 				t.Errorf("%s says %q, which lacks %q", name, n.formation.State(), word)
 			}
 		}
-		if _, err := n.formation.Promise(t.Context(), &nodev1.PromiseRequest{ClusterId: cluster, From: "n1"}); entity.ReasonOf(err) != entity.Denied {
+		if _, err := n.formation.Promise(t.Context(), &nodev1.PromiseRequest{ClusterId: cluster, From: "n1"}); model.ReasonOf(err) != model.Denied {
 			t.Errorf("%s promises itself: %v", name, err)
 		}
 	}

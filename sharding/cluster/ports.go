@@ -35,7 +35,7 @@ type Directory interface {
 }
 
 // Founders makes the calls with which a node forms or joins a cluster. It addresses nodes by name. If a node
-// refuses a call, the error is an *entity.Error that includes the Details which that node sent.
+// refuses a call, the error is a *model.Error that includes the Details which that node sent.
 type Founders interface {
 	Promise(ctx context.Context, node string, req *nodev1.PromiseRequest) (*nodev1.PromiseResponse, error)
 	Register(ctx context.Context, node string, req *nodev1.RegisterRequest) (*nodev1.RegisterResponse, error)

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"slices"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -34,7 +34,7 @@ func (f *Formation) Promise(_ context.Context, req *nodev1.PromiseRequest) (*nod
 		if err := id.promise(req.GetClusterId(), f.listHash); err != nil {
 			// The node could not store its promise to join this cluster. Either it has just promised to join
 			// another cluster, or the disk cannot be written.
-			return nil, entity.Errorf(entity.NotExecuted, "%v", err)
+			return nil, model.Errorf(model.NotExecuted, "%v", err)
 		}
 	}
 	return &nodev1.PromiseResponse{Node: r.Name, Incarnation: r.Incarnation, Zone: f.config.Zone}, nil
@@ -65,7 +65,7 @@ func (f *Formation) checkPromise(r identityRecord, req *nodev1.PromiseRequest) e
 }
 
 func (f *Formation) refuse(r identityRecord, format string, args ...any) error {
-	e := entity.Errorf(entity.Denied, format, args...).With(detailCluster, r.ClusterID).With(detailListHash, r.ListHash)
+	e := model.Errorf(model.Denied, format, args...).With(detailCluster, r.ClusterID).With(detailListHash, r.ListHash)
 	switch {
 	case r.Member, f.config.Configured():
 		return e.With(detailBound, boundMember)
@@ -94,7 +94,7 @@ func (f *Formation) elsewhere(except string) string {
 type binding struct{ state, clusterID, listHash string }
 
 func boundTo(err error) binding {
-	var e *entity.Error
+	var e *model.Error
 	if !errors.As(err, &e) {
 		return binding{}
 	}

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"log/slog"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -59,9 +59,9 @@ func (r *Registrar) Step(ctx context.Context) (more bool, err error) {
 		req.ClusterId = id.ClusterID()
 	}
 	_, err = r.register(ctx, req)
-	var refusal *entity.Error
+	var refusal *model.Error
 	switch {
-	case errors.As(err, &refusal) && refusal.Reason == entity.Denied:
+	case errors.As(err, &refusal) && refusal.Reason == model.Denied:
 		r.notice.set("the registry refuses this node: " + refusal.Message)
 	case known:
 		// This node is already in its own copy of the node registry. It asked to register again only because

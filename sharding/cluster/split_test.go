@@ -13,8 +13,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/base/format"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
 	"writ/sharding/shardmap"
@@ -220,7 +220,7 @@ func TestSplitOrdersThatAreRefused(t *testing.T) {
 		if tt.change != nil {
 			tt.change(r.state)
 		}
-		if _, err := r.c.Split(t.Context(), tt.req); entity.ReasonOf(err) != entity.Invalid || !strings.Contains(err.Error(), want) {
+		if _, err := r.c.Split(t.Context(), tt.req); model.ReasonOf(err) != model.Invalid || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v: got %v, want %q", tt.req, err, want)
 		}
 	}

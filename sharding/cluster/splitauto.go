@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
 	"writ/sharding/shardmap"
@@ -53,15 +53,15 @@ func changeAutoSplit(s *nodev1.MetaState, change *nodev1.AutoSplitChange) error 
 	}
 	switch {
 	case a.GetMaxBytes() < minMaxBytes:
-		return entity.Errorf(entity.Invalid, "the maximum size of a shard must be at least 1 MiB")
+		return model.Errorf(model.Invalid, "the maximum size of a shard must be at least 1 MiB")
 	case a.GetMinBytes() < 0 || a.GetMinBytes() > a.GetMaxBytes():
-		return entity.Errorf(entity.Invalid, "the minimum size for a split is %d MiB: it must be between 0 and the maximum size, %d MiB", a.GetMinBytes()>>20, a.GetMaxBytes()>>20)
+		return model.Errorf(model.Invalid, "the minimum size for a split is %d MiB: it must be between 0 and the maximum size, %d MiB", a.GetMinBytes()>>20, a.GetMaxBytes()>>20)
 	case a.GetShardsPerNode() > maxShardsPerNode:
-		return entity.Errorf(entity.Invalid, "the number of shards per node must be at most %d", maxShardsPerNode)
+		return model.Errorf(model.Invalid, "the number of shards per node must be at most %d", maxShardsPerNode)
 	case a.GetMaxRate() == 0:
-		return entity.Errorf(entity.Invalid, "the maximum rate of a shard must be at least 1 change per second")
+		return model.Errorf(model.Invalid, "the maximum rate of a shard must be at least 1 change per second")
 	case a.GetBusyFor() < 0:
-		return entity.Errorf(entity.Invalid, "the time for which a shard must be busy must not be negative")
+		return model.Errorf(model.Invalid, "the time for which a shard must be busy must not be negative")
 	}
 	s.AutoSplit = a
 	return nil

@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -159,7 +159,7 @@ func TestRegister(t *testing.T) {
 	for name, x := range map[string]struct {
 		req    *nodev1.RegisterRequest
 		alive  bool
-		reason entity.Reason
+		reason model.Reason
 		text   string
 		state  nodev1.NodeEntry_State
 	}{
@@ -167,25 +167,25 @@ func TestRegister(t *testing.T) {
 		"new, promised":           {req: &nodev1.RegisterRequest{Node: "n3", Incarnation: "x", ClusterId: "c"}, state: nodev1.NodeEntry_ACTIVE},
 		"again, another zone":     {req: &nodev1.RegisterRequest{Node: "n1", Incarnation: "one", Zone: "y", ClusterId: "c"}, state: nodev1.NodeEntry_DRAINING},
 		"new incarnation":         {req: &nodev1.RegisterRequest{Node: "n1", Incarnation: "x"}, state: nodev1.NodeEntry_ACTIVE},
-		"old one is alive":        {req: &nodev1.RegisterRequest{Node: "n1", Incarnation: "x"}, alive: true, reason: entity.NotExecuted, text: "two processes"},
-		"out of date":             {req: &nodev1.RegisterRequest{Node: "n1", Incarnation: "x", ClusterId: "c"}, reason: entity.Denied, text: "out of date"},
-		"removed":                 {req: &nodev1.RegisterRequest{Node: "n2", Incarnation: "two", ClusterId: "c"}, reason: entity.Denied, text: "clear its data directory"},
+		"old one is alive":        {req: &nodev1.RegisterRequest{Node: "n1", Incarnation: "x"}, alive: true, reason: model.NotExecuted, text: "two processes"},
+		"out of date":             {req: &nodev1.RegisterRequest{Node: "n1", Incarnation: "x", ClusterId: "c"}, reason: model.Denied, text: "out of date"},
+		"removed":                 {req: &nodev1.RegisterRequest{Node: "n2", Incarnation: "two", ClusterId: "c"}, reason: model.Denied, text: "clear its data directory"},
 		"removed, then wiped":     {req: &nodev1.RegisterRequest{Node: "n2", Incarnation: "x"}, alive: true, state: nodev1.NodeEntry_ACTIVE},
 		"lost its memory":         {req: &nodev1.RegisterRequest{Node: "n1", Incarnation: "x", Replaces: "one"}, state: nodev1.NodeEntry_DRAINING},
 		"lost, never registered":  {req: &nodev1.RegisterRequest{Node: "n3", Incarnation: "x", Replaces: "w"}, state: nodev1.NodeEntry_ACTIVE},
-		"lost, old one is alive":  {req: &nodev1.RegisterRequest{Node: "n1", Incarnation: "x", Replaces: "one"}, alive: true, reason: entity.NotExecuted, text: "two processes"},
-		"lost, but out of date":   {req: &nodev1.RegisterRequest{Node: "n1", Incarnation: "x", Replaces: "zero"}, reason: entity.Denied, text: "out of date"},
-		"lost, but removed":       {req: &nodev1.RegisterRequest{Node: "n2", Incarnation: "x", Replaces: "two"}, reason: entity.Denied, text: "clear its data directory"},
-		"foreign":                 {req: &nodev1.RegisterRequest{Node: "n3", Incarnation: "x", ClusterId: "d"}, reason: entity.Denied, text: "cluster d"},
-		"reads too little":        {req: &nodev1.RegisterRequest{Node: "n3", Incarnation: "x", FormatMax: 11}, reason: entity.Denied, text: "writes format 12: start a newer version"},
-		"known, now too old":      {req: &nodev1.RegisterRequest{Node: "n1", Incarnation: "one", Zone: "z", ClusterId: "c", FormatMax: 11}, reason: entity.Denied, text: "up to 11"},
-		"without an incarnation":  {req: &nodev1.RegisterRequest{Node: "n3"}, reason: entity.Invalid},
-		"without any name at all": {req: &nodev1.RegisterRequest{Incarnation: "x"}, reason: entity.Invalid},
+		"lost, old one is alive":  {req: &nodev1.RegisterRequest{Node: "n1", Incarnation: "x", Replaces: "one"}, alive: true, reason: model.NotExecuted, text: "two processes"},
+		"lost, but out of date":   {req: &nodev1.RegisterRequest{Node: "n1", Incarnation: "x", Replaces: "zero"}, reason: model.Denied, text: "out of date"},
+		"lost, but removed":       {req: &nodev1.RegisterRequest{Node: "n2", Incarnation: "x", Replaces: "two"}, reason: model.Denied, text: "clear its data directory"},
+		"foreign":                 {req: &nodev1.RegisterRequest{Node: "n3", Incarnation: "x", ClusterId: "d"}, reason: model.Denied, text: "cluster d"},
+		"reads too little":        {req: &nodev1.RegisterRequest{Node: "n3", Incarnation: "x", FormatMax: 11}, reason: model.Denied, text: "writes format 12: start a newer version"},
+		"known, now too old":      {req: &nodev1.RegisterRequest{Node: "n1", Incarnation: "one", Zone: "z", ClusterId: "c", FormatMax: 11}, reason: model.Denied, text: "up to 11"},
+		"without an incarnation":  {req: &nodev1.RegisterRequest{Node: "n3"}, reason: model.Invalid},
+		"without any name at all": {req: &nodev1.RegisterRequest{Incarnation: "x"}, reason: model.Invalid},
 	} {
 		s := state()
 		x.req.FormatMax = cmp.Or(x.req.FormatMax, 12)
 		err := register(s, x.req, x.alive)
-		if entity.ReasonOf(err) != x.reason || (err != nil && !strings.Contains(err.Error(), x.text)) {
+		if model.ReasonOf(err) != x.reason || (err != nil && !strings.Contains(err.Error(), x.text)) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if err == nil && (!registered(s, x.req) || s.GetNodes()[x.req.Node].GetState() != x.state) {
@@ -296,7 +296,7 @@ func TestRegisterFollowsTheLeader(t *testing.T) {
 		"leader": func() (*nodev1.RegisterResponse, error) {
 			return &nodev1.RegisterResponse{ClusterId: "c", Registered: true}, nil
 		},
-		"strict": func() (*nodev1.RegisterResponse, error) { return nil, entity.Errorf(entity.Denied, "no") },
+		"strict": func() (*nodev1.RegisterResponse, error) { return nil, model.Errorf(model.Denied, "no") },
 	}
 	for nodes, want := range map[string]string{
 		"down follower": "", "blind lost follower": "", "blind": "no leader", "lost": "", "": "no member", "strict leader": "no",
@@ -521,7 +521,7 @@ func TestRemovedNodeHearsOfItByAsking(t *testing.T) {
 	defer closeIdentity(t, id)
 	noError(t, id.join("c"))
 	old := &nodev1.MetaState{ClusterId: "c", Nodes: map[string]*nodev1.NodeEntry{"me": {Name: "me", Incarnation: id.Incarnation()}}}
-	removed := entity.Errorf(entity.Denied, "node me has been removed")
+	removed := model.Errorf(model.Denied, "node me has been removed")
 	for name, x := range map[string]struct {
 		leader string
 		answer error

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -154,7 +154,7 @@ func (c *citizen) Members() []Member {
 	return list
 }
 
-var errLink = entity.Errorf(entity.NotExecuted, "link down")
+var errLink = model.Errorf(model.NotExecuted, "link down")
 
 // Promise implements Founders.
 func (c *citizen) Promise(ctx context.Context, node string, req *nodev1.PromiseRequest) (*nodev1.PromiseResponse, error) {
@@ -172,7 +172,7 @@ func (c *citizen) Register(_ context.Context, node string, req *nodev1.RegisterR
 	to := c.town.nodes[node]
 	known := c.town.begun[to.id.ClusterID()]
 	if !to.configured || known == nil {
-		return nil, entity.Errorf(entity.NotExecuted, "the cluster is still being formed")
+		return nil, model.Errorf(model.NotExecuted, "the cluster is still being formed")
 	}
 	known[req.GetNode()] = req.GetIncarnation()
 	return &nodev1.RegisterResponse{ClusterId: to.id.ClusterID(), Registered: true}, nil

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"writ/actors/entity"
 	"writ/base/format"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -65,7 +65,7 @@ func TestRollingUpgrade(t *testing.T) {
 			return err
 		}
 		restart("n1", 12)
-		if err := order(); entity.ReasonOf(err) != entity.Invalid || !strings.Contains(err.Error(), "n2, n3") {
+		if err := order(); model.ReasonOf(err) != model.Invalid || !strings.Contains(err.Error(), "n2, n3") {
 			t.Errorf("one of three: %v", err)
 		}
 		restart("n2", 12)

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
 	"writ/sharding/shardmap"
@@ -29,7 +29,7 @@ func TestMapOfAState(t *testing.T) {
 		}
 	}
 	for i := range 100 {
-		ref := entity.Ref{Tenant: "t", Kind: "k", ID: fmt.Sprint(i)}
+		ref := model.Ref{Tenant: "t", Kind: "k", ID: fmt.Sprint(i)}
 		for shard := range uint32(14) {
 			owner := m.Locate(ref)
 			if want := m.Tree().Covers(shard, owner); !m.Tree().Covers(owner, shard) && shardmap.Owns(m.Tree(), shard, ref) != want {

@@ -14,7 +14,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/worker"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/problem"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -35,7 +35,7 @@ const (
 	// stopTime is how long a calm cluster may take to stop a function, and to clear its lane.
 	stopTime = 5 * time.Second
 	// largestPadding leaves room for the other fields of a message.
-	largestPadding = entityext.MaxMessage - 32
+	largestPadding = model.MaxMessage - 32
 )
 
 // agents has sagas that call a function in the app's workers. The calls can be long and large, queue for one slot on each
@@ -252,7 +252,7 @@ func (g *agents) draw(r *rand.Rand) *prompt {
 	case 1:
 		p.replySize = largestPadding
 	case 2:
-		p.replySize = entityext.MaxMessage
+		p.replySize = model.MaxMessage
 	}
 	p.command = &v1.Do{Cause: p.cause, Padding: p.padding(p.requestSize)}
 	return p

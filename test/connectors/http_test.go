@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/connectors/webhook"
 	"writ/test/servers"
 )
@@ -126,9 +126,9 @@ func TestHTTPRequests(t *testing.T) {
 		e.Headers = map[string]string{name: value}
 		says(t, send(t, c, "refused", e).Reason, "header")
 	}
-	e.Headers, e.Body = map[string]string{"content-type": "text/plain"}, []byte(strings.Repeat("x", entityext.MaxMessage-8)+servers.Password)
+	e.Headers, e.Body = map[string]string{"content-type": "text/plain"}, []byte(strings.Repeat("x", model.MaxMessage-8)+servers.Password)
 	answer := send(t, c, "taken", e).Answer
-	equal(t, "a long answer", []any{answer.Cut, string(answer.Body[entityext.MaxMessage-8:]), answer.Headers["content-type"]}, []any{true, "[secret]", "text/plain"})
+	equal(t, "a long answer", []any{answer.Cut, string(answer.Body[model.MaxMessage-8:]), answer.Headers["content-type"]}, []any{true, "[secret]", "text/plain"})
 }
 
 func TestHTTPS(t *testing.T) {

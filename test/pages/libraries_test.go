@@ -11,6 +11,8 @@ import (
 	"go/token"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -55,32 +57,20 @@ func output(t *testing.T, program string, args ...string) string {
 	return string(out)
 }
 
-// describePackage returns a Go package's documentation as Markdown, without deprecated names.
+// describePackage returns a Go package's documentation as Markdown. It replaces an alias by what package model declares.
 func describePackage(t *testing.T, dir string) string {
 	t.Helper()
 	w := &packageWriter{t: t, positions: token.NewFileSet()}
-	paths, _ := filepath.Glob(filepath.Join(root, dir, "*.go")) // the pattern is valid
-	var files []*ast.File
-	for _, path := range paths {
-		file, err := parser.ParseFile(w.positions, path, nil, parser.ParseComments)
-		if err != nil {
-			t.Fatal(err)
-		}
-		files = append(files, file)
-	}
-	var err error
-	if w.pkg, err = doc.NewFromFiles(w.positions, files, "writ/"+dir); err != nil {
-		t.Fatal(err)
-	}
+	w.pkg, w.model = w.parse(dir), w.parse("base/model")
 	fmt.Fprintf(&w.out, "## Package %s\n\n`import %q`\n\n", w.pkg.Name, w.pkg.ImportPath)
 	w.prose(w.pkg.Doc)
 	w.values(append(w.pkg.Consts, w.pkg.Vars...))
 	w.functions("### "+w.pkg.Name+".", w.pkg.Funcs)
 	for _, typ := range w.pkg.Types {
-		if w.declaration("### "+w.pkg.Name+"."+typ.Name+"\n\n", typ.Decl, typ.Doc) {
-			w.values(append(typ.Consts, typ.Vars...))
-			w.functions("#### "+typ.Name+".", typ.Methods)
-		}
+		w.followAlias(typ)
+		w.declaration("### "+w.pkg.Name+"."+typ.Name+"\n\n", typ.Decl, typ.Doc)
+		w.values(append(typ.Consts, typ.Vars...))
+		w.functions("#### "+typ.Name+".", typ.Methods)
 		w.functions("### "+w.pkg.Name+".", typ.Funcs)
 	}
 	return w.out.String()
@@ -88,10 +78,70 @@ func describePackage(t *testing.T, dir string) string {
 
 // packageWriter writes the parts of one package's documentation.
 type packageWriter struct {
-	t         *testing.T
-	positions *token.FileSet
-	pkg       *doc.Package
-	out       strings.Builder
+	t          *testing.T
+	positions  *token.FileSet
+	pkg, model *doc.Package
+	out        strings.Builder
+}
+
+func (w *packageWriter) parse(dir string) *doc.Package {
+	paths, _ := filepath.Glob(filepath.Join(root, dir, "*.go")) // the pattern is valid
+	var files []*ast.File
+	for _, path := range paths {
+		file, err := parser.ParseFile(w.positions, path, nil, parser.ParseComments)
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		files = append(files, file)
+	}
+	pkg, err := doc.NewFromFiles(w.positions, files, "writ/"+dir)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return pkg
+}
+
+func (w *packageWriter) source(node any) string {
+	var text strings.Builder
+	if err := format.Node(&text, w.positions, node); err != nil {
+		w.t.Fatal(err)
+	}
+	return text.String()
+}
+
+// followAlias gives an alias the declaration of its type in package model. The alias's comment ends with a list of
+// the members for users, which begins with "Its". Those members take the place of the list.
+func (w *packageWriter) followAlias(alias *doc.Type) {
+	if !strings.HasSuffix(w.source(alias.Decl), " = model."+alias.Name) {
+		return
+	}
+	typ := w.model.Types[slices.IndexFunc(w.model.Types, func(typ *doc.Type) bool { return typ.Name == alias.Name })]
+	text, list, _ := strings.Cut(alias.Doc, "\n\nIts ")
+	hidden := func(name string) bool {
+		return !slices.Contains(regexp.MustCompile(`\w+`).FindAllString(list, -1), name)
+	}
+	alias.Doc, alias.Decl = text, typ.Decl
+	alias.Methods = slices.DeleteFunc(typ.Methods, func(f *doc.Func) bool { return hidden(f.Name) })
+	if s, ok := typ.Decl.Specs[0].(*ast.TypeSpec).Type.(*ast.StructType); ok {
+		s.Fields.List = slices.DeleteFunc(s.Fields.List, func(f *ast.Field) bool { return len(f.Names) == 0 || hidden(f.Names[0].Name) })
+	}
+}
+
+// constant returns the declaration of a constant in package model, without its comment.
+func (w *packageWriter) constant(name string) string {
+	groups := slices.Clone(w.model.Consts)
+	for _, typ := range w.model.Types {
+		groups = append(groups, typ.Consts...)
+	}
+	for _, group := range groups {
+		for _, spec := range group.Decl.Specs {
+			if value := spec.(*ast.ValueSpec); value.Names[0].Name == name {
+				return w.source(&ast.ValueSpec{Names: value.Names, Type: value.Type, Values: value.Values})
+			}
+		}
+	}
+	w.t.Fatalf("package model has no constant %s", name)
+	return ""
 }
 
 func (w *packageWriter) values(values []*doc.Value) {
@@ -102,9 +152,8 @@ func (w *packageWriter) values(values []*doc.Value) {
 
 func (w *packageWriter) functions(prefix string, functions []*doc.Func) {
 	for _, f := range functions {
-		if w.declaration(prefix+f.Name+"\n\n", f.Decl, f.Doc) {
-			w.examples(f.Examples)
-		}
+		w.declaration(prefix+f.Name+"\n\n", f.Decl, f.Doc)
+		w.examples(f.Examples)
 	}
 }
 
@@ -119,18 +168,20 @@ func (w *packageWriter) examples(examples []*doc.Example) {
 	}
 }
 
-// declaration writes a declaration unless it is deprecated, and reports whether it did.
-func (w *packageWriter) declaration(heading string, decl ast.Decl, text string) bool {
-	if strings.Contains(text, "Deprecated: ") {
-		return false
+// declaration writes a declaration with its comment. A constant of package model is shown with its value.
+func (w *packageWriter) declaration(heading string, decl ast.Decl, text string) {
+	code := w.source(decl)
+	if alias := regexp.MustCompile(`(?m)\b[A-Z]\w*( +\w+)? += model\.\w+$`); alias.MatchString(code) {
+		aligned, err := format.Source([]byte(alias.ReplaceAllStringFunc(code, func(spec string) string {
+			return w.constant(strings.Fields(spec)[0])
+		})))
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		code = string(aligned)
 	}
-	w.out.WriteString(heading + "```go\n")
-	if err := format.Node(&w.out, w.positions, decl); err != nil {
-		w.t.Fatal(err)
-	}
-	w.out.WriteString("\n```\n\n")
+	w.out.WriteString(heading + "```go\n" + code + "\n```\n\n")
 	w.prose(text)
-	return true
 }
 
 func (w *packageWriter) prose(text string) {

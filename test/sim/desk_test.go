@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -156,7 +157,7 @@ func (l *ledger) completes(p *peer, index uint64, c *recordv1.Commit) {
 		k, of := done.GetKey(), nameOf(c.GetEntity())
 		key := of + " " + k.GetCommandType() + " " + string(k.GetKey())
 		_, again := l.keys[key]
-		if _, pending := l.timers[of+" "+entity.ReplyTimer(k.GetCommandType(), string(k.GetKey()))]; again || !pending {
+		if _, pending := l.timers[of+" "+model.ReplyTimer(k.GetCommandType(), string(k.GetKey()))]; again || !pending {
 			p.fail("key %s is completed at index %d; stored before: %t, pending: %t", key, index, again, pending)
 		}
 		l.keys[key] = stamp{ref: protoref.Entity(c.GetEntity()), commandType: k.GetCommandType(), key: k.GetKey(), acceptedAt: k.GetAcceptedAt()}

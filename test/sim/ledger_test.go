@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence"
 	"writ/persistence/consensus"
 	recordv1 "writ/proto/writ/record/v1"
@@ -217,7 +218,7 @@ func (l *ledger) commit(p *peer, index uint64, c *recordv1.Commit) {
 		l.counts[entityName] = 0
 		p.world.count("entities deleted")
 		for of := range l.timers {
-			if name, own := strings.CutPrefix(of, entityName+" "); own && entity.IsReplyTimer(name) {
+			if name, own := strings.CutPrefix(of, entityName+" "); own && model.IsReplyTimer(name) {
 				p.fail("the pending reply %s outlives its entity", of)
 			} else if own {
 				delete(l.timers, of) // it must not fire

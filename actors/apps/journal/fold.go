@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/base/fieldtype"
+	"writ/base/model"
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
@@ -36,7 +36,7 @@ func (t *Turn) fold(shown proto.Message, revision *journalv1.Slot, feed *journal
 	if revision.GetRevision() != t.header.GetShown() {
 		var err error
 		a.state, err = t.hiddenState(revision)
-		if _, other := errors.AsType[*entity.OtherStateError](err); other {
+		if _, other := errors.AsType[*model.OtherStateError](err); other {
 			return a.stuckAt(0, err)
 		}
 		if err != nil {
@@ -73,7 +73,7 @@ func (t *Turn) fold(shown proto.Message, revision *journalv1.Slot, feed *journal
 type attempt struct {
 	*Turn
 	feed   *journalv1.Feed
-	rule   *entity.JournalFold
+	rule   *model.JournalFold
 	events []proto.Message
 	parks  bool
 	// The field "state" is the message that the fold functions modify, and "shown" is the one that reads of
@@ -82,7 +82,7 @@ type attempt struct {
 
 	// These fields hold the results of the latest call of attempt.run.
 	slot    *journalv1.Slot
-	changes *entity.Context
+	changes *model.Run
 	garbage []string
 	logged  []slog.Record
 }
@@ -96,7 +96,7 @@ func (a *attempt) decode() error {
 			return a.stuckAt(i, errNoFold)
 		}
 		event, err := a.decodeEntry(a.rule, e)
-		if entity.ReasonOf(err) == entity.NotExecuted {
+		if model.ReasonOf(err) == model.NotExecuted {
 			return err
 		} else if err != nil {
 			return a.stuckAt(i, err)
@@ -108,7 +108,7 @@ func (a *attempt) decode() error {
 
 func (a *attempt) stuckAt(i int, cause error) *StuckError {
 	f := a.feed
-	return &StuckError{entity.To(f.GetSourceKind(), f.GetSourceId()), f.GetJournal(), f.GetEntries()[i].GetSequence(), cause}
+	return &StuckError{model.To(f.GetSourceKind(), f.GetSourceId()), f.GetJournal(), f.GetEntries()[i].GetSequence(), cause}
 }
 
 // failedAt returns the error to report when the fold fails for the feed's entry at index i.
@@ -123,14 +123,14 @@ func (a *attempt) failedAt(i int, cause error) error {
 // number of entries to try next. If the cause is an entry that failed, it also returns that entry's error.
 func (a *attempt) run(slot *journalv1.Slot, n int) (int, error) {
 	a.slot, a.garbage, a.logged = proto.CloneOf(slot), nil, nil
-	a.changes = entity.NewContext(a.Context.Self(), entity.Ref{}, a.Context.Time())
+	a.changes = model.NewRun(a.Context.Self(), model.Ref{}, a.Context.Time())
 	a.changes.SetTables(a.tables())
-	source := entity.Ref{Tenant: a.Context.Tenant(), Kind: a.feed.GetSourceKind(), ID: a.feed.GetSourceId()}
+	source := model.Ref{Tenant: a.Context.Self().Tenant, Kind: a.feed.GetSourceKind(), ID: a.feed.GetSourceId()}
 	bytes := 0
 	for i, e := range a.feed.GetEntries()[:n] {
-		c := entity.NewContext(a.Context.Self(), source, timeOf(e))
+		c := model.NewRun(a.Context.Self(), source, timeOf(e))
 		err := a.apply(c, a.events[i])
-		if failure := c.Failure(); entity.ReasonOf(failure) == entity.NotExecuted { // the store has failed, not the fold
+		if failure := c.Failure(); model.ReasonOf(failure) == model.NotExecuted { // the store has failed, not the fold
 			return i, failure
 		}
 		if err != nil {
@@ -154,7 +154,7 @@ func (a *attempt) run(slot *journalv1.Slot, n int) (int, error) {
 
 // apply calls the projection's fold function for one journal entry. That function sees only the tables that
 // belong to its revision of the projection.
-func (a *attempt) apply(c *entity.Context, event proto.Message) (err error) {
+func (a *attempt) apply(c *model.Run, event proto.Message) (err error) {
 	prefix := tablesPrefix(a.slot)
 	c.SetTables(Reader(a.changes.FirstEntry).under(prefix))
 	defer func() {
@@ -177,13 +177,13 @@ func (a *attempt) apply(c *entity.Context, event proto.Message) (err error) {
 		return errors.New("a fold must not emit events, set timers or append to journals, because a rebuild would repeat that")
 	}
 	if n := len(c.Entries()); n > a.Limits.Entries {
-		return entity.TooMany("changed entries of tables", "entities.Entries", n, a.Limits.Entries)
+		return model.TooMany("changed entries of tables", "entities.Entries", n, a.Limits.Entries)
 	}
 	for _, e := range c.Entries() {
 		if len(e.Data) > a.Limits.State {
-			return entity.OverLimit("entry of a table", "entities.State", len(e.Data), a.Limits.State)
+			return model.OverLimit("entry of a table", "entities.State", len(e.Data), a.Limits.State)
 		}
-		a.changes.SetEntry(&entity.Entry{Key: prefix + e.Key, Type: e.Type, Data: e.Data})
+		a.changes.SetEntry(&model.Entry{Key: prefix + e.Key, Type: e.Type, Data: e.Data})
 	}
 	a.logged = append(a.logged, c.Logged()...)
 	a.slot.Exists = !c.Deleted()
@@ -205,7 +205,7 @@ func (a *attempt) checkSize(n int) error {
 	}
 	size := proto.Size(a.state)
 	if size > a.Limits.State {
-		return entity.OverLimit("state", "entities.State", size, a.Limits.State)
+		return model.OverLimit("state", "entities.State", size, a.Limits.State)
 	}
 	if a.state != a.shown {
 		size += proto.Size(a.shown)
@@ -213,7 +213,7 @@ func (a *attempt) checkSize(n int) error {
 	size += proto.Size(a.header) + proto.Size(&journalv1.Feed{Entries: a.feed.GetEntries()[n:]})
 	size += sizeOf(a.Context.Entries()) + sizeOf(a.changes.Entries()) + recordFraming
 	if size > a.Limits.Record {
-		return entity.OverLimit("record", "entities.Record", size, a.Limits.Record)
+		return model.OverLimit("record", "entities.Record", size, a.Limits.Record)
 	}
 	return nil
 }
@@ -240,7 +240,7 @@ func (a *attempt) keep(slot *journalv1.Slot, n int) error {
 }
 
 // sizeOf estimates how many bytes the given table changes add to a record.
-func sizeOf(entries []*entity.Entry) (size int) {
+func sizeOf(entries []*model.Entry) (size int) {
 	for _, e := range entries {
 		size += len(e.Key) + len(e.Type) + len(e.Data) + entryFraming
 	}

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
@@ -39,7 +39,7 @@ func behindIndex(kind string, revision uint32) string {
 // upkeepIndex returns the name of the hidden index [Plan.Upkeep] for a kind. The name includes a checksum of
 // the retention options. Changing an option thus creates a new index, in which all due times are computed
 // again.
-func upkeepIndex(def *entity.Definition) string {
+func upkeepIndex(def *model.Definition) string {
 	if len(def.Projections()) > 0 {
 		return Hidden + "shown"
 	}
@@ -133,7 +133,7 @@ func (p *Plan) due(h *journalv1.Header) int64 {
 // divided by ageSlices. The delay lets one commit remove many entries.
 const ageSlices = 24
 
-func dueOf(kept *entity.KeptJournal, j *journalv1.Journal) int64 {
+func dueOf(kept *model.KeptJournal, j *journalv1.Journal) int64 {
 	switch {
 	case kept == nil || j.GetRemoved() == j.GetLast():
 		return never
@@ -147,7 +147,7 @@ func dueOf(kept *entity.KeptJournal, j *journalv1.Journal) int64 {
 
 // surplus returns the sequence number of the last entry of j that must be removed regardless of its age,
 // because the journal was cleared or exceeds its RetainLast limit.
-func surplus(kept *entity.KeptJournal, j *journalv1.Journal) uint64 {
+func surplus(kept *model.KeptJournal, j *journalv1.Journal) uint64 {
 	if kept.MaxEntries > 0 && j.GetLast() > kept.MaxEntries {
 		return max(j.GetCleared(), j.GetLast()-kept.MaxEntries)
 	}

@@ -7,15 +7,14 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
 // Keeper holds the [Plan] of each kind on a node. It also caches which revision of each read model serves
 // reads. It is safe for concurrent use.
 type Keeper struct {
-	registry *entity.Registry
+	registry *model.Registry
 	planned  atomic.Pointer[planned]
 	woken    chan struct{}
 
@@ -30,7 +29,7 @@ type Model struct{ Tenant, Kind string }
 // Plan describes a kind that keeps journals or is a read model. It lists the read model revisions that the
 // kind feeds or implements, and the names of the kind's internal indexes.
 type Plan struct {
-	Def *entity.Definition
+	Def *model.Definition
 	// Targets lists the read model revisions that are computed from this kind's journals. If the kind is
 	// itself a read model, the list holds the kind's own revisions. It is sorted by [Target.Index].
 	Targets []Target
@@ -43,21 +42,21 @@ type Plan struct {
 // Target is one revision of a read model.
 type Target struct {
 	Kind string
-	*entity.Projection
+	*model.Projection
 	// Index is the name of a hidden index. It finds the entities with journal entries that this revision has
 	// not folded yet.
 	Index string
 }
 
 // New returns a keeper for a node's kinds. registry may be nil.
-func New(registry *entity.Registry) *Keeper {
+func New(registry *model.Registry) *Keeper {
 	return &Keeper{registry: registry, woken: make(chan struct{}, 1), serving: map[Model]uint32{}}
 }
 
 // planned caches the [Plan] of each kind, for one snapshot of the registry of kinds. Deploying an app
 // replaces the snapshot, and the plans are then computed again.
 type planned struct {
-	kinds *entityext.Snapshot[*entity.Definition]
+	kinds *model.Snapshot
 	plans map[string]*Plan
 }
 
@@ -65,7 +64,7 @@ func (k *Keeper) plans() map[string]*Plan {
 	if k.registry == nil {
 		return nil
 	}
-	kinds, p := entityext.Of(k.registry).Load(), k.planned.Load()
+	kinds, p := k.registry.Load(), k.planned.Load()
 	if p == nil || p.kinds != kinds {
 		p = &planned{kinds, plansOf(kinds.Kinds)}
 		k.planned.Store(p)
@@ -73,7 +72,7 @@ func (k *Keeper) plans() map[string]*Plan {
 	return p.plans
 }
 
-func plansOf(kinds map[string]*entity.Definition) map[string]*Plan {
+func plansOf(kinds map[string]*model.Definition) map[string]*Plan {
 	plans := map[string]*Plan{}
 	for _, def := range kinds {
 		if len(def.Journals())+len(def.Projections()) > 0 {
@@ -81,10 +80,10 @@ func plansOf(kinds map[string]*entity.Definition) map[string]*Plan {
 		}
 	}
 	for _, plan := range plans {
-		for _, model := range kinds {
-			for _, p := range model.Projections() {
-				if model == plan.Def || slices.ContainsFunc(p.Folds, func(f *entity.JournalFold) bool { return f.Kind == plan.Def.Name() }) {
-					plan.Targets = append(plan.Targets, Target{model.Name(), p, behindIndex(model.Name(), p.Revision)})
+		for _, def := range kinds {
+			for _, p := range def.Projections() {
+				if def == plan.Def || slices.ContainsFunc(p.Folds, func(f *model.JournalFold) bool { return f.Kind == plan.Def.Name() }) {
+					plan.Targets = append(plan.Targets, Target{def.Name(), p, behindIndex(def.Name(), p.Revision)})
 				}
 			}
 		}
@@ -103,7 +102,7 @@ func (k *Keeper) Plan(kind string) *Plan { return k.plans()[kind] }
 func (p *Plan) IsModel() bool { return len(p.Def.Projections()) > 0 }
 
 // Newest returns the highest revision of a read model in this binary, or nil if the kind is not a read model.
-func Newest(def *entity.Definition) *entity.Projection {
+func Newest(def *model.Definition) *model.Projection {
 	if def == nil || len(def.Projections()) == 0 {
 		return nil
 	}
@@ -168,7 +167,7 @@ const RetryUnserved = 250 * time.Millisecond
 // ErrSwitching returns the error for reading an entity of a read model that has not switched to its first
 // revision yet.
 func ErrSwitching(kind string) error {
-	return entity.Errorf(entity.NotExecuted, `read model %q is switching to its first revision: retry, or see "writ projections status"`, kind).
+	return model.Errorf(model.NotExecuted, `read model %q is switching to its first revision: retry, or see "writ projections status"`, kind).
 		Retry(RetryUnserved)
 }
 

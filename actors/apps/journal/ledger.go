@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/base/model"
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
@@ -21,15 +22,15 @@ const (
 
 // WithLedger appends the kind of the read models' ledger (LedgerKind) to the given list, if at least one kind
 // in the list has a journal.
-func WithLedger(kinds []entity.Definer) []entity.Definer {
-	if !slices.ContainsFunc(kinds, func(k entity.Definer) bool {
+func WithLedger(kinds []model.Definer) []model.Definer {
+	if !slices.ContainsFunc(kinds, func(k model.Definer) bool {
 		return k != nil && k.Definition() != nil && len(k.Definition().Journals()) > 0
 	}) {
 		return kinds
 	}
 	// Give the ledger a long idempotency window, although it stores no keys. The shortest window of any kind
 	// limits the clock skew that the cluster tolerates, and the ledger must not lower that limit.
-	k := entity.NewKind[*journalv1.Ledger](LedgerKind, entity.Internal(), entity.Window(365*24*time.Hour))
+	k := entity.NewKind[*journalv1.Ledger](LedgerKind, model.Internal(), entity.Window(365*24*time.Hour))
 	entity.On(k, addLosses)
 	entity.Handle(k, switchRevision, entity.AtLeastOnce())
 	return append(slices.Clip(kinds), k)
@@ -46,7 +47,7 @@ func parseRevisionKey(key string) (kind string, revision uint32) {
 
 // Journals returns a name of the form "kind/journal" for each journal that the given projection reads. The
 // read models' ledger uses these names as keys when it counts lost journal entries.
-func Journals(p *entity.Projection) (keys []string) {
+func Journals(p *model.Projection) (keys []string) {
 	for _, f := range p.Folds {
 		keys = append(keys, journalKey(f.Kind, f.Journal))
 	}
@@ -120,7 +121,7 @@ func (t *Turn) reportDeletion() {
 
 func (t *Turn) report(lost map[string]*journalv1.Losses) {
 	if len(lost) > 0 {
-		t.Context.Emit(entity.To(LedgerKind, LedgerID), &journalv1.Lost{Journals: lost})
+		t.Context.Emit(model.To(LedgerKind, LedgerID), &journalv1.Lost{Journals: lost})
 	}
 }
 

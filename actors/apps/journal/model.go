@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
@@ -123,8 +123,8 @@ func (t *Turn) show(state proto.Message) error {
 		next, err := t.hiddenState(slot)
 		// Return a retryable error for a state of an unknown type, because a node with another binary may be
 		// able to read it.
-		if _, other := errors.AsType[*entity.OtherStateError](err); other {
-			return entity.Errorf(entity.NotExecuted, "revision %d cannot be read on this node: %v", serving, err)
+		if _, other := errors.AsType[*model.OtherStateError](err); other {
+			return model.Errorf(model.NotExecuted, "revision %d cannot be read on this node: %v", serving, err)
 		}
 		if err != nil {
 			return err
@@ -159,7 +159,7 @@ func (t *Turn) cleanUp() error {
 	for len(h.GetGarbage()) > 0 && limit > 0 && free > 0 {
 		prefix := string(h.GetGarbage()[0])
 		for from := prefix; limit > 0 && free > 0; limit-- {
-			e, err := t.tables().First(from, prefix+entity.EntriesEnd)
+			e, err := t.tables().First(from, prefix+model.EntriesEnd)
 			if err != nil {
 				return err
 			}

@@ -11,6 +11,7 @@ import (
 
 	"writ/actors/apps/journal"
 	"writ/actors/entity"
+	"writ/base/model"
 	journalv1 "writ/proto/writ/journal/v1"
 	"writ/test/helpers/readmodel"
 )
@@ -25,9 +26,9 @@ type digest struct {
 }
 
 // tables are the stored tables of one entity.
-type tables map[string]*entity.Entry
+type tables map[string]*model.Entry
 
-func (all tables) First(from, to string) (*entity.Entry, error) {
+func (all tables) First(from, to string) (*model.Entry, error) {
 	for _, key := range slices.Sorted(maps.Keys(all)) {
 		if from <= key && key < to {
 			return all[key], nil
@@ -36,7 +37,7 @@ func (all tables) First(from, to string) (*entity.Entry, error) {
 	return nil, nil
 }
 
-func (all tables) commit(c *entity.Context) {
+func (all tables) commit(c *model.Run) {
 	for _, e := range c.Entries() {
 		all[e.Key] = e
 		if e.Type == "" {
@@ -51,7 +52,7 @@ func (d *digest) turn(binary uint32, do func(*journal.Turn) error) {
 	if err != nil {
 		d.t.Fatal(err)
 	}
-	keeper, c := journal.New(registry), entity.NewContext(entity.Ref{Kind: "digest", ID: "d0"}, entity.Ref{Kind: "diary", ID: "j0"}, time.Now())
+	keeper, c := journal.New(registry), model.NewRun(entity.Ref{Kind: "digest", ID: "d0"}, entity.Ref{Kind: "diary", ID: "j0"}, time.Now())
 	keeper.Learn("", map[string]uint32{"digest": d.serving})
 	c.SetTables(d.tables)
 	if err := do(&journal.Turn{Keeper: keeper, Plan: keeper.Plan("digest"), Context: c, Limits: journal.Limits{Entries: 100, Bytes: 1 << 10, State: 1 << 20, Record: 1 << 22}}); err != nil {
@@ -79,7 +80,7 @@ func (d *digest) want(revision uint32, entries string, stored int) {
 }
 
 func TestFeedsUnderChangingLeaders(t *testing.T) {
-	d := &digest{t: t, state: &structpb.Struct{}, tables: map[string]*entity.Entry{}, serving: 1}
+	d := &digest{t: t, state: &structpb.Struct{}, tables: map[string]*model.Entry{}, serving: 1}
 	d.feed(1, 1, 1)
 	d.feed(2, 1, 2) // the new binary lacks revision 1
 	d.want(1, "1", 1)

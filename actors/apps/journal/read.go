@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
@@ -70,12 +70,12 @@ func (r Reader) start(j *journalv1.Journal, sel Selection) (*journalv1.Cursor, e
 	case sel.After != nil:
 		at.Sequence = sel.After.GetSequence()
 	case sel.From > j.GetLast()+1:
-		return nil, entity.Errorf(entity.Invalid, "the journal has %d entries so far, so it cannot be read from entry %d", j.GetLast(), sel.From)
+		return nil, model.Errorf(model.Invalid, "the journal has %d entries so far, so it cannot be read from entry %d", j.GetLast(), sel.From)
 	case sel.From > 0:
 		at.Sequence = sel.From - 1
 	}
 	expired := func(format string, args ...any) error {
-		return entity.Errorf(entity.Expired, format+": read without a cursor to start at the oldest entry that is left", args...).
+		return model.Errorf(model.Expired, format+": read without a cursor to start at the oldest entry that is left", args...).
 			With("first_sequence", strconv.FormatUint(j.GetRemoved()+1, 10))
 	}
 	switch n := at.GetSequence(); {

@@ -9,6 +9,7 @@ import (
 
 	"writ/actors/apps/journal"
 	"writ/actors/entity"
+	"writ/base/model"
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
@@ -29,14 +30,14 @@ func TestRetentionIgnoresTheWallClock(t *testing.T) {
 				// oldest remaining entry.
 				step := func(elapsed, offset time.Duration, appends bool, first uint64) {
 					t.Helper()
-					c := entity.NewContext(entity.Ref{Kind: "shop", ID: "a"}, entity.Ref{}, start.Add(elapsed+offset))
+					c := model.NewRun(entity.Ref{Kind: "shop", ID: "a"}, entity.Ref{}, start.Add(elapsed+offset))
 					c.SetTables(shop)
 					turn := &journal.Turn{
 						Keeper: keeper, Plan: keeper.Plan("shop"), Context: c, Limits: journal.Limits{Entries: 100},
 						LogTime: int64(elapsed),
 					}
 					if appends {
-						sales.Append(c, &order{})
+						sales.Append((*entity.Context)(c), &order{})
 						_, _, err = turn.Finish(nil)
 					} else {
 						err = turn.Maintain(&sum{}, &journalv1.Maintenance{})

@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
@@ -186,7 +186,7 @@ func (t *Turn) send(j *journalv1.Journal, to Target, lastSent *journalv1.Positio
 		e.LogTime = 0 // a log time has no meaning in another shard
 		id, err := t.route(fold, e)
 		if err != nil {
-			return &StuckError{entity.To(fold.Kind, c.ID()), j.GetName(), e.GetSequence(), err}
+			return &StuckError{model.To(fold.Kind, c.Self().ID), j.GetName(), e.GetSequence(), err}
 		}
 		if id != "" {
 			feed, size := feeds[id], proto.Size(e)
@@ -201,7 +201,7 @@ func (t *Turn) send(j *journalv1.Journal, to Target, lastSent *journalv1.Positio
 				feeds[id] = feed
 				// Emit the feed while it is still empty. Emitted events are encoded only after the handler
 				// has finished, so entries can still be added to it.
-				c.Emit(entity.To(to.Kind, id), feed)
+				c.Emit(model.To(to.Kind, id), feed)
 			}
 			feed.Entries, t.bytes = append(feed.Entries, e), t.bytes+size
 		}
@@ -210,7 +210,7 @@ func (t *Turn) send(j *journalv1.Journal, to Target, lastSent *journalv1.Positio
 	return nil
 }
 
-func (t *Turn) route(fold *entity.JournalFold, e *journalv1.Entry) (id string, err error) {
+func (t *Turn) route(fold *model.JournalFold, e *journalv1.Entry) (id string, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("the route function panicked: %v", p)
@@ -220,7 +220,7 @@ func (t *Turn) route(fold *entity.JournalFold, e *journalv1.Entry) (id string, e
 	if err != nil {
 		return "", err
 	}
-	id = fold.Route(entity.JournalEntry[proto.Message]{ID: t.Context.ID(), Sequence: e.GetSequence(), Time: timeOf(e), Event: event})
+	id = fold.Route(t.Context.Self().ID, e.GetSequence(), timeOf(e), event)
 	if len(id) > t.Limits.Name || !utf8.ValidString(id) {
 		return "", fmt.Errorf("the route function returned %.64q, but an id is UTF-8 of at most %d bytes", id, t.Limits.Name)
 	}

@@ -9,9 +9,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
 	"writ/base/fieldtype"
+	"writ/base/model"
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
@@ -30,7 +29,7 @@ func entryKey(journal string, sequence uint64) string {
 }
 
 // EntryIn returns the journal entry that a table entry holds, or nil if it holds something else.
-func EntryIn(stored *entity.Entry) (journal string, sequence uint64, _ *journalv1.Entry) {
+func EntryIn(stored *model.Entry) (journal string, sequence uint64, _ *journalv1.Entry) {
 	rest, ok := strings.CutPrefix(stored.Key, Hidden+"j")
 	journal, number, _ := strings.Cut(rest, "\x00")
 	e := &journalv1.Entry{}
@@ -63,14 +62,14 @@ func BuiltRevision(key []byte) (revision uint32, ok bool) {
 	return uint32(binary.BigEndian.Uint64(rest)), true
 }
 
-// Reader reads an entity's tables. Like [entity.Entries.First], it returns the first entry in the given range
+// Reader reads an entity's tables. Like [model.Entries.First], it returns the first entry in the given range
 // of keys, or nil.
-type Reader func(from, to string) (*entity.Entry, error)
+type Reader func(from, to string) (*model.Entry, error)
 
-// First implements [entity.Entries].
-func (r Reader) First(from, to string) (*entity.Entry, error) { return r(from, to) }
+// First implements [model.Entries].
+func (r Reader) First(from, to string) (*model.Entry, error) { return r(from, to) }
 
-func (r Reader) get(key string) (*entity.Entry, error) { return r(key, key+"\x00") }
+func (r Reader) get(key string) (*model.Entry, error) { return r(key, key+"\x00") }
 
 // read decodes the table entry with the given key into a message. It fails if there is no such entry.
 func (r Reader) read(key string, into proto.Message) error {
@@ -113,20 +112,20 @@ func (r Reader) OldestType(journal string) (string, error) {
 
 // under returns a reader that sees only the entries with a prefix, and strips that prefix from their keys.
 func (r Reader) under(prefix string) Reader {
-	return func(from, to string) (*entity.Entry, error) {
+	return func(from, to string) (*model.Entry, error) {
 		e, err := r(prefix+from, prefix+to)
 		if e == nil {
 			return nil, err
 		}
-		return &entity.Entry{Key: e.Key[len(prefix):], Type: e.Type, Data: e.Data}, err
+		return &model.Entry{Key: e.Key[len(prefix):], Type: e.Type, Data: e.Data}, err
 	}
 }
 
 // ShownTables returns the tables that a query sees in an entity of a read model. Such an entity can store
 // several revisions, and queries see only the one that Header.Shown names.
-func ShownTables(all entity.Entries) entity.Entries {
+func ShownTables(all model.Entries) model.Entries {
 	var shown Reader
-	return Reader(func(from, to string) (*entity.Entry, error) {
+	return Reader(func(from, to string) (*model.Entry, error) {
 		if shown == nil {
 			h, err := Reader(all.First).Header()
 			slot := findSlot(h, h.GetShown())
@@ -139,17 +138,17 @@ func ShownTables(all entity.Entries) entity.Entries {
 	})
 }
 
-func put(c *entity.Context, key string, m proto.Message) error {
+func put(c *model.Run, key string, m proto.Message) error {
 	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
-	c.SetEntry(&entity.Entry{Key: key, Type: string(proto.MessageName(m)), Data: data})
+	c.SetEntry(&model.Entry{Key: key, Type: string(proto.MessageName(m)), Data: data})
 	return err
 }
 
-func remove(c *entity.Context, key string) { c.SetEntry(&entity.Entry{Key: key}) }
+func remove(c *model.Run, key string) { c.SetEntry(&model.Entry{Key: key}) }
 
 // decodeEntry decodes the event in a journal entry, for the fold function f. It fails if the event is not of the
 // type that f expects, or has fields that this binary does not know.
-func (t *Turn) decodeEntry(f *entity.JournalFold, e *journalv1.Entry) (proto.Message, error) {
+func (t *Turn) decodeEntry(f *model.JournalFold, e *journalv1.Entry) (proto.Message, error) {
 	if want := string(f.Type.Descriptor().FullName()); e.GetType() != want {
 		return nil, fmt.Errorf("it is a %s, not a %s: a journal's message type cannot change", e.GetType(), want)
 	}
@@ -157,8 +156,8 @@ func (t *Turn) decodeEntry(f *entity.JournalFold, e *journalv1.Entry) (proto.Mes
 	if err := proto.Unmarshal(e.GetData(), event); err != nil {
 		return nil, err
 	}
-	if path, found := entity.DropReserved(event); found {
-		switch known, err := entityext.Of(t.Context).DropRemoved(t.Context.Self().Kind, event); {
+	if path, found := model.DropReserved(event); found {
+		switch known, err := t.Context.Env().DropRemoved(t.Context.Self().Kind, event); {
 		case err != nil:
 			return nil, err
 		case !known:

@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
@@ -32,7 +32,7 @@ const BookkeepingEntries = 5
 type Turn struct {
 	Keeper  *Keeper
 	Plan    *Plan
-	Context *entity.Context
+	Context *model.Run
 	// Version is the entity's version after this commit. Sequence is the number of the last event that the
 	// entity emitted before this commit.
 	Version, Sequence uint64
@@ -88,7 +88,7 @@ func (t *Turn) removals(limit int) int {
 }
 
 func (t *Turn) serving(kind string) uint32 {
-	return max(t.Keeper.Serving(Model{t.Context.Tenant(), kind}), t.header.GetServing()[kind])
+	return max(t.Keeper.Serving(Model{t.Context.Self().Tenant, kind}), t.header.GetServing()[kind])
 }
 
 // Finish stores the journal entries that the handler has appended, and sends them to the read models. It must
@@ -125,7 +125,7 @@ func (t *Turn) Maintain(state proto.Message, work *journalv1.Maintenance) error 
 // StuckError reports a journal entry that this binary cannot route to a read model, or cannot fold. Later
 // entries wait until that entry succeeds.
 type StuckError struct {
-	Source   entity.Address
+	Source   model.Address
 	Journal  string
 	Sequence uint64
 	Cause    error

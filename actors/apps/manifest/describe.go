@@ -13,22 +13,22 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	appv1 "writ/proto/writ/app/v1"
 )
 
 // Describe returns the manifest of kinds that are written in Go, as a line of JSON without its newline. The
 // manifest includes the proto file of each message that the kinds use, and of each extra message that is
 // passed in. It does not depend on the order of the declarations.
-func Describe(app string, kinds []entity.Definer, emitsTo []string, messages ...proto.Message) ([]byte, error) {
-	if _, err := entity.NewRegistry(kinds...); err != nil {
+func Describe(app string, kinds []model.Definer, emitsTo []string, messages ...proto.Message) ([]byte, error) {
+	if _, err := model.NewRegistry(kinds...); err != nil {
 		return nil, err
 	}
 	m := &appv1.Manifest{App: app, EmitsTo: emitsTo, FullRequests: len(emitsTo) > 0}
 	var files []protoreflect.FileDescriptor
 	var errs []error
 	for _, k := range kinds {
-		kind, err := portableOf(k).Describe()
+		kind, err := k.Definition().Describe()
 		if err != nil {
 			errs = append(errs, fmt.Errorf("kind %q: %w", k.Definition().Name(), err))
 		}

@@ -4,8 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	appv1 "writ/proto/writ/app/v1"
 )
 
@@ -21,8 +20,8 @@ func callsFunctions(sinkSettings string) bool {
 }
 
 // CheckFunctionCaller returns an error if a compiled kind declares a sink with the connector "worker".
-func CheckFunctionCaller(registry *entity.Registry, sink string) error {
-	kinds := entityext.Of(registry).Load()
+func CheckFunctionCaller(registry *model.Registry, sink string) error {
+	kinds := registry.Load()
 	if kind := kinds.CompiledCallers[sink]; kind != "" && callsFunctions(kinds.Sinks[sink]) {
 		return CompiledHasNoFunctions(kind)
 	}

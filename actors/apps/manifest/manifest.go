@@ -17,9 +17,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
 	"writ/base/fieldtype"
+	"writ/base/model"
 	appv1 "writ/proto/writ/app/v1"
 )
 
@@ -93,7 +92,7 @@ func Load(hash string, m *appv1.Manifest) (*App, error) {
 	case kinds == 0 || kinds > maxKinds:
 		return nil, fmt.Errorf("the manifest has %d kinds: an app has 1 to %d", kinds, maxKinds)
 	}
-	if path, found := entity.UnknownField(m); found {
+	if path, found := model.UnknownField(m); found {
 		return nil, fmt.Errorf("the manifest uses a feature that this version lacks (field %s): upgrade the nodes", path)
 	}
 	messages, err := messagesOf(m.GetDescriptors())
@@ -113,13 +112,13 @@ func Load(hash string, m *appv1.Manifest) (*App, error) {
 	if len(errs) > 0 {
 		return nil, errors.Join(errs...)
 	}
-	if _, err := entity.NewRegistry(a.Kinds(nil)...); err != nil {
+	if _, err := model.NewRegistry(a.Kinds(nil)...); err != nil {
 		return nil, err
 	}
 	return a, nil
 }
 
-// check sets a kind's defaults, and reports the problems that entity.NewRegistry cannot find.
+// check sets a kind's defaults, and reports the problems that model.NewRegistry cannot find.
 func (a *App) check(kind *appv1.Kind) (errs []error) {
 	if strings.HasPrefix(kind.GetName(), "writ.") {
 		errs = append(errs, errors.New(`names that begin with "writ." are reserved`))
@@ -202,68 +201,47 @@ func (a *App) Kind(name string) *appv1.Kind {
 	return nil
 }
 
-// Role says what a handler is for: commands, events, queries, answers, deadlines or the steps of sagas.
-type Role = entityext.Role
-
-// These are the roles of handlers.
-const (
-	Command  = entityext.Command
-	Event    = entityext.Event
-	Query    = entityext.Query
-	Answer   = entityext.Answer
-	Deadline = entityext.Deadline
-	SagaStep = entityext.SagaStep
-)
-
-// Func is the signature of an app's handlers. A handler modifies the state in place.
-type Func = func(c *entity.Context, state, message proto.Message) (reply proto.Message, err error)
-
 // Runner runs the handlers of apps.
 type Runner interface {
 	// StateType returns the message type in which a kind's states are held in memory. The result must have
 	// the same descriptor as the argument.
 	StateType(dynamic protoreflect.MessageType) protoreflect.MessageType
-	// Handlers returns a function that gives the kind's handler for a [Role], such as commands or events.
+	// Handlers returns a function that gives the kind's handler for a [model.Role], such as commands or events.
 	// Each handler calls a worker that runs this version of the app.
-	Handlers(app *App, kind string) func(Role) Func
+	Handlers(app *App, kind string) func(model.Role) model.Func
 }
 
 // Kinds returns new definitions of the app's kinds. If runner is nil, they can decode and describe data, but
 // their handlers fail.
-func (a *App) Kinds(runner Runner) (kinds []entity.Definer) {
+func (a *App) Kinds(runner Runner) (kinds []model.Definer) {
 	if runner == nil {
 		runner = noWorkers{}
 	}
 	for _, kind := range a.Manifest.GetKinds() {
-		k := entity.NewKind[proto.Message](kind.GetName())
-		part := entityext.Of(k.Definition())
-		part.App, part.Hash, part.FullRequests = a.Name, a.Hash, a.Manifest.GetFullRequests()
-		part.Messages, part.EmitsTo = a.Messages, a.Manifest.GetEmitsTo()
+		def := model.NewDefinition(kind.GetName(), nil)
+		def.App, def.Hash, def.FullRequests = a.Name, a.Hash, a.Manifest.GetFullRequests()
+		def.Messages, def.EmitsTo = a.Messages, a.Manifest.GetEmitsTo()
 		for _, s := range kind.GetSinks() {
 			if slices.Contains(a.Functions, Function{kind.GetName(), s.GetName(), s.GetRequest()}) {
-				part.FunctionReplies = append(part.FunctionReplies, s.GetReply())
+				def.FunctionReplies = append(def.FunctionReplies, s.GetReply())
 			}
 		}
-		portableOf(k).Define(entityext.Deployed[Func]{
+		def.Define(model.Deployed{
 			Kind: kind, State: runner.StateType(a.Message(kind.GetState())), Message: a.Message,
 			Handler: runner.Handlers(a, kind.GetName()),
 		})
-		kinds = append(kinds, k)
+		kinds = append(kinds, def)
 	}
 	return kinds
-}
-
-func portableOf(k entity.Definer) entityext.Portable[Func] {
-	return entityext.Of(k.Definition()).Portable.(entityext.Portable[Func])
 }
 
 type noWorkers struct{}
 
 func (noWorkers) StateType(dynamic protoreflect.MessageType) protoreflect.MessageType { return dynamic }
 
-func (noWorkers) Handlers(app *App, _ string) func(Role) Func {
-	return func(Role) Func {
-		return func(*entity.Context, proto.Message, proto.Message) (proto.Message, error) {
+func (noWorkers) Handlers(app *App, _ string) func(model.Role) model.Func {
+	return func(model.Role) model.Func {
+		return func(*model.Run, proto.Message, proto.Message) (proto.Message, error) {
 			return nil, fmt.Errorf("the handlers of app %s run only in its workers", app.Name)
 		}
 	}

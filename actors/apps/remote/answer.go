@@ -9,10 +9,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
 
-	"writ/actors/entity"
 	"writ/base/commandjson"
-	"writ/base/entityext"
 	"writ/base/fieldtype"
+	"writ/base/model"
 	"writ/base/textutil"
 	"writ/base/workerproto"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -51,7 +50,7 @@ func withJSONBody(raw *sinkv1.Answer, of protoreflect.MessageDescriptor) (_ *sin
 	if !HasProtobufBody(raw) || of.Fields().Len() == 0 {
 		return raw, nil
 	}
-	if err := entityext.CheckUncut(raw); err != nil {
+	if err := model.CheckUncut(raw); err != nil {
 		return nil, fmt.Errorf(`the call took effect, but %w: deploy a reply type without fields, and replay the lane; or supply a reply with "writ sinks settle --happened --reply"`, err)
 	}
 	reply := dynamicpb.NewMessage(of)
@@ -87,20 +86,20 @@ func (k *Kind) sink(name string, request protoreflect.FullName) *Sink {
 // be decoded.
 func (h *call) answerStep(s step, raw *sinkv1.Answer) (step, error) {
 	request := raw.GetEvent().MessageName()
-	if declared := entityext.FindRequest(h.kind.Requests, s.source.Kind, string(request)); declared != nil {
-		reply, err := entityext.ReplyAs(declared.GetReply(), raw.GetReplyType(), raw.GetBody())
+	if declared := model.FindRequest(h.kind.Requests, s.source.Kind, string(request)); declared != nil {
+		reply, err := model.ReplyAs(declared.GetReply(), raw.GetReplyType(), raw.GetBody())
 		if err != nil {
-			return s, h.c.Reject(entity.FailedPrecondition, "UNREADABLE_ANSWER", "the answer of %v cannot be read: %v", s.source, err)
+			return s, model.Reject(model.FailedPrecondition, "UNREADABLE_ANSWER", "the answer of %v cannot be read: %v", s.source, err)
 		}
 		s.name, s.data, s.answer = string(request), raw.GetEvent().GetValue(), &sinkAnswer{raw, declared.GetReply(), reply}
 		return s, nil
 	}
 	sink := h.kind.sink(s.source.Kind, request)
 	if sink == nil || !sink.Answered {
-		return s, h.c.Reject(entity.NotFound, "UNKNOWN_ANSWER", "kind %q does not handle the answers of sink %s to %s", h.kind.Name, s.source.Kind, request)
+		return s, model.Reject(model.NotFound, "UNKNOWN_ANSWER", "kind %q does not handle the answers of sink %s to %s", h.kind.Name, s.source.Kind, request)
 	}
 	unreadable := func(err error) error {
-		return h.c.Reject(entity.FailedPrecondition, "UNREADABLE_ANSWER", "the answer of sink %s to call %s cannot be read: %v", sink.Name, raw.GetEventId(), err)
+		return model.Reject(model.FailedPrecondition, "UNREADABLE_ANSWER", "the answer of sink %s to call %s cannot be read: %v", sink.Name, raw.GetEventId(), err)
 	}
 	converted, err := withJSONBody(raw, sink.Reply.Descriptor())
 	if err != nil {
@@ -119,7 +118,7 @@ func (h *call) answerStep(s step, raw *sinkv1.Answer) (step, error) {
 // decodeReply converts a receiver's body to protobuf.
 func (s *Sink) decodeReply(raw *sinkv1.Answer) ([]byte, error) {
 	reply := dynamicpb.NewMessage(s.Reply.Descriptor())
-	if err := entityext.DecodeReply(raw, s.Discard, reply); err != nil {
+	if err := model.DecodeReply(raw, s.Discard, reply); err != nil {
 		return nil, err
 	}
 	return proto.Marshal(reply)
@@ -140,7 +139,7 @@ func (a *sinkAnswer) encode(f *workerproto.Frame) *workerproto.SinkAnswer {
 		out.Declined, out.Expired, out.Unknown = raw.GetReason(), raw.GetExpired(), raw.GetUnknown()
 		out.Rejection = &workerproto.Rejection{Code: raw.GetCode(), Reason: raw.GetReason(), Message: raw.GetMessage(), Details: raw.GetDetails()}
 	case raw.GetExpired():
-		out.Declined, out.Expired = entityext.WhyExpired(raw.GetMessage()), true
+		out.Declined, out.Expired = model.WhyExpired(raw.GetMessage()), true
 	case raw.GetSettled():
 		out.Declined = "an operator gave up the call"
 	case raw.GetHeaders()[reasonHeader] != "":

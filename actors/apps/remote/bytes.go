@@ -44,7 +44,7 @@ type encoded struct {
 // stamps holds the latest stamp.
 var stamps atomic.Uint64 //nolint:gochecknoglobals // stamps must be unique in the process
 
-// HandledByWorker implements entityext.RemoteState.
+// HandledByWorker implements model.RemoteState.
 func (*encoded) HandledByWorker() {}
 
 func (m *encoded) Reset()                                     { *m = encoded{desc: m.desc} }

@@ -5,8 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/workerproto"
 )
 
@@ -36,7 +35,7 @@ type chain struct {
 	kind     *Kind
 	now      time.Time
 	frame    *received
-	messages []entityext.Upcoming
+	messages []model.Upcoming
 	results  []workerproto.Result
 	// base identifies the entity state from which results[0] was computed (see encoded.stamp).
 	base uint64
@@ -49,7 +48,7 @@ type chain struct {
 // newChain returns a chain with all results of the task t except the first, which the caller uses at once.
 // The last two arguments identify states of the entity (see encoded.stamp). One is the state before the
 // task's first message, and the other is the state that this message produces if it succeeds.
-func newChain(t *task, upcoming []entityext.Upcoming, before, after uint64) *chain {
+func newChain(t *task, upcoming []model.Upcoming, before, after uint64) *chain {
 	c := &chain{kind: t.kind, now: t.now, frame: t.frame, messages: upcoming, results: t.results, base: before, limit: workerproto.MaxSteps - 1}
 	if len(t.results) < t.offered {
 		c.limit = len(t.results)
@@ -61,7 +60,7 @@ func newChain(t *task, upcoming []entityext.Upcoming, before, after uint64) *cha
 	return c
 }
 
-// Left implements entityext.Results.
+// Left implements model.Results.
 func (c *chain) Left() int { return len(c.results) }
 
 // advance drops the chain's first result, after it has been used. A successful result changes the entity's
@@ -83,7 +82,7 @@ func (c *chain) advance(stamp uint64) {
 //
 // If there is no usable result, it returns nil, and the caller must ask the worker. The last return value is
 // then the maximum number of queued messages that the caller may add to that request.
-func (h *call) takePrepared(ahead entityext.Lookahead) (result *workerproto.Result, stamp uint64, limit int) {
+func (h *call) takePrepared(ahead model.Lookahead) (result *workerproto.Result, stamp uint64, limit int) {
 	if ahead == nil {
 		return nil, 0, 0
 	}
@@ -98,31 +97,31 @@ func (h *call) takePrepared(ahead entityext.Lookahead) (result *workerproto.Resu
 	}
 	result, stamp, h.frame, c.messages = &c.results[0], stamps.Add(1), c.frame, c.messages[1:]
 	c.advance(stamp)
-	h.inner.SetTime(c.now)
+	h.c.SetTime(c.now)
 	return result, stamp, 0
 }
 
 // is reports whether a worker would compute the same result for the given queued message as for the message
 // being handled. Both must have the same content, the same sender and the same role (command or event).
-func (h *call) is(u entityext.Upcoming) bool {
-	s := upcomingStep(h.c.Tenant(), u)
+func (h *call) is(u model.Upcoming) bool {
+	s := upcomingStep(h.c.Self().Tenant, u)
 	return s.role == h.role && s.caller == h.c.Caller() && s.source == h.c.Source() && h.c.Due().IsZero() && !h.skipsValidation() &&
 		s.undo == h.isUndo() &&
 		(u.Message == h.message || proto.Equal(u.Message, h.message))
 }
 
-func upcomingStep(tenant string, u entityext.Upcoming) step {
+func upcomingStep(tenant string, u model.Upcoming) step {
 	if u.Requested {
-		return step{role: Command, caller: entity.Caller{Entity: entity.To(u.EmitterKind, u.EmitterID)}, undo: u.Undo, traceparent: u.Traceparent}
+		return step{role: Command, caller: model.Caller{Entity: model.To(u.EmitterKind, u.EmitterID)}, undo: u.Undo, traceparent: u.Traceparent}
 	}
 	if u.EmitterKind != "" {
-		return step{role: Event, source: entity.Ref{Tenant: tenant, Kind: u.EmitterKind, ID: u.EmitterID}, traceparent: u.Traceparent}
+		return step{role: Event, source: model.Ref{Tenant: tenant, Kind: u.EmitterKind, ID: u.EmitterID}, traceparent: u.Traceparent}
 	}
-	return step{role: Command, caller: entity.Caller{Client: u.Client, Source: u.Source}, traceparent: u.Traceparent}
+	return step{role: Command, caller: model.Caller{Client: u.Client, Source: u.Source}, traceparent: u.Traceparent}
 }
 
 // extend adds at most limit waiting messages to a task, and returns them.
-func (h *call) extend(t *task, ahead entityext.Lookahead, limit int) []entityext.Upcoming {
+func (h *call) extend(t *task, ahead model.Lookahead, limit int) []model.Upcoming {
 	limit = min(limit, chainBytes/(len(t.state)+1))
 	if limit == 0 {
 		return nil

@@ -10,7 +10,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/base/entityext"
 	"writ/base/workerproto"
 	v1 "writ/test/proto/writ/conformance/v1"
 )
@@ -22,7 +21,7 @@ func (r rig) handle(role Role, message proto.Message) (worker string, ok bool) {
 	c := newContext()
 	defer func() {
 		_ = recover()
-		worker = entityext.Of(c).Worker
+		worker = c.Env().Worker
 	}()
 	_, err := r.Handler(r.kind, role)(c, boxType.New().Interface(), message)
 	return "", err == nil

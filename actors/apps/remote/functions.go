@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"writ/actors/entity"
 	"writ/base/fault/boundary"
+	"writ/base/model"
 	"writ/base/observe"
 	"writ/base/record"
 	"writ/base/workerproto"
@@ -104,7 +104,7 @@ func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCa
 	// A function can kill its worker as a handler can, so its repetitions are confined in the same way. They are
 	// never refused, because the other calls that died with that worker look alike.
 	t := &task{
-		kind: kind, ref: entity.Ref{Tenant: call.Tenant, Kind: kind.Name, ID: call.Source.ID}, function: true, call: &call,
+		kind: kind, ref: model.Ref{Tenant: call.Tenant, Kind: kind.Name, ID: call.Source.ID}, function: true, call: &call,
 		steps: []step{{name: "sink " + call.Sink, data: []byte(call.Key)}}, offered: 1,
 	}
 	var record suspect
@@ -314,7 +314,7 @@ func (f *functionCall) result() (*workerproto.Result, []byte, error) {
 		return new(workerproto.Stopped()), nil, nil
 	}
 	if hasRaised(result) {
-		caller := entity.Ref{Tenant: f.call.Tenant, Kind: f.call.Source.Kind, ID: f.call.Source.ID}
+		caller := model.Ref{Tenant: f.call.Tenant, Kind: f.call.Source.Kind, ID: f.call.Source.ID}
 		code := observe.FailedCode{Handler: f.call.Message.Type, Sink: f.call.Sink}
 		f.conn.pool.cfg.Failures.Add(caller, code, observe.FailureCause{Message: *result.Error, Stack: result.Stack, Worker: f.conn.Name})
 	}

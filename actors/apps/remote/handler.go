@@ -10,10 +10,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/actors/entity"
 	"writ/base/commandjson"
-	"writ/base/entityext"
 	"writ/base/fieldtype"
+	"writ/base/model"
 	"writ/base/observe"
 	"writ/base/textutil"
 	"writ/base/workerproto"
@@ -67,20 +66,8 @@ type Sink struct {
 	Discard        commandjson.Discard
 }
 
-// internals gives access to the parts of an entity.Context that are hidden from users' handlers. The result
-// of entityext.Internals implements it.
-type internals interface {
-	Tables() entity.Entries
-	StoredReplies() entity.StoredReplies
-	SetTime(now time.Time)
-	AddReply(change entity.ReplyChange)
-	AddJournal(change entity.JournalChange)
-}
-
 const (
-	// WaitsForWorker is the value of the error detail "waits_for" if no worker could run a message.
-	WaitsForWorker = entityext.WaitsForWorker
-	retryPause     = 250 * time.Millisecond
+	retryPause = 250 * time.Millisecond
 	// resendTime is how long the node keeps resending a message to other workers when connections fail,
 	// counted from the first attempt. After that, it returns a retryable error.
 	resendTime = time.Second
@@ -92,10 +79,10 @@ const (
 )
 
 // Handler returns a handler function for the kind k that runs each message in a worker.
-func (p *Pool) Handler(k *Kind, role Role) func(c *entity.Context, state, message proto.Message) (proto.Message, error) {
+func (p *Pool) Handler(k *Kind, role Role) model.Func {
 	p.initFailures(k.App)
-	return func(c *entity.Context, state, message proto.Message) (proto.Message, error) {
-		h := call{pool: p, kind: k, c: c, inner: entityext.Internals(c).(internals), state: state.(*encoded), message: message, role: role}
+	return func(c *model.Run, state, message proto.Message) (proto.Message, error) {
+		h := call{pool: p, kind: k, c: c, state: state.(*encoded), message: message, role: role}
 		return h.run()
 	}
 }
@@ -104,21 +91,20 @@ func (p *Pool) Handler(k *Kind, role Role) func(c *entity.Context, state, messag
 type call struct {
 	pool    *Pool
 	kind    *Kind
-	c       *entity.Context
-	inner   internals
+	c       *model.Run
 	state   *encoded
 	message proto.Message
 	role    Role
-	task    *task                // nil if the result was prepared
-	frame   *received            // holds the payloads of the result
-	found   []entity.StoredReply // the pending replies that have been looked up
+	task    *task               // nil if the result was prepared
+	frame   *received           // holds the payloads of the result
+	found   []model.StoredReply // the pending replies that have been looked up
 	// lenient is set when an undo runs again, because the worker has found it invalid.
 	lenient bool
 	failed  bool
 }
 
 func (h *call) run() (proto.Message, error) {
-	ahead, _ := h.inner.Tables().(entityext.Lookahead)
+	ahead, _ := h.c.Tables().(model.Lookahead)
 	result, stamp, chainLimit := h.takePrepared(ahead)
 	if result == nil {
 		first, err := h.step()
@@ -143,10 +129,10 @@ func (h *call) run() (proto.Message, error) {
 		}
 	}
 	if worker := h.frame.from; worker != nil {
-		entityext.Of(h.c).Worker = worker.Name
-		entityext.Of(h.c).Result = h
+		h.c.Env().Worker = worker.Name
+		h.c.Env().Result = h
 	}
-	if len(result.Invalid) > 0 && entityext.Of(h.c).Undo && !h.lenient { // a deploy may have tightened a validator
+	if len(result.Invalid) > 0 && h.c.Env().Undo && !h.lenient { // a deploy may have tightened a validator
 		h.lenient = true
 		return h.run()
 	}
@@ -169,7 +155,7 @@ func (h *call) fail(reason string) {
 	h.Fail()
 }
 
-// Fail implements entityext.WorkerResult.
+// Fail implements model.WorkerResult.
 func (h *call) Fail() {
 	if worker := h.frame.from; worker != nil && !h.failed {
 		h.failed = true
@@ -178,20 +164,20 @@ func (h *call) Fail() {
 	}
 }
 
-// FailIfTooLarge implements entityext.WorkerResult.
+// FailIfTooLarge implements model.WorkerResult.
 func (h *call) FailIfTooLarge(err error) {
-	if entity.ReasonOf(err) != entity.TooLarge || h.frame == nil || h.frame.from == nil {
+	if model.ReasonOf(err) != model.TooLarge || h.frame == nil || h.frame.from == nil {
 		return
 	}
 	code := observe.FailedCode{Handler: string(proto.MessageName(h.message))}
-	if run := entityext.SagaIfAny(h.c); run != nil && run.Input != nil {
+	if run := h.c.SagaIfAny(); run != nil && run.Input != nil {
 		code.Step = run.Input.Step
 	}
 	h.pool.cfg.Failures.Add(h.c.Self(), code, observe.FailureCause{Message: err.Error(), Worker: h.frame.from.Name})
 	h.Fail()
 }
 
-// HasOtherWorker implements entityext.WorkerResult.
+// HasOtherWorker implements model.WorkerResult.
 func (h *call) HasOtherWorker() bool {
 	h.pool.mu.Lock()
 	defer h.pool.mu.Unlock()
@@ -213,7 +199,7 @@ func (h *call) retryElsewhere() {
 	}
 }
 
-// abort fails the handler by calling Abort on its entity.Context, so that the runtime passes err on with its
+// abort fails the handler by calling Abort on its model.Run, so that the runtime passes err on with its
 // reason unchanged. If the handler only returned an error such as NOT_EXECUTED, the runtime would treat that
 // as a bug in the handler.
 func (h *call) abort(err error) error {
@@ -232,7 +218,7 @@ func (h *call) step() (s step, err error) {
 		s.due = h.c.Time()
 	}
 	if h.role == Saga {
-		s.saga = entityext.SagaOf(h.c).Input
+		s.saga = h.c.Saga().Input
 		s.data = s.saga.Command
 		return s, nil
 	}
@@ -241,30 +227,30 @@ func (h *call) step() (s step, err error) {
 }
 
 // isUndo reports whether the message is a command with which a saga undoes a request.
-func (h *call) isUndo() bool { return h.role == Command && entityext.Of(h.c).Undo }
+func (h *call) isUndo() bool { return h.role == Command && h.c.Env().Undo }
 
 // skipsValidation reports whether the message is a saga's request that may be older than a validator or a required field.
 func (h *call) skipsValidation() bool {
 	return h.lenient || (h.role == Command && h.c.Caller().Entity.Kind != "" && len(fieldtype.CheckInput(h.message)) > 0)
 }
 
-func (h *call) newTask(first step, ahead entityext.Lookahead, chainLimit int) (*task, []entityext.Upcoming, error) {
+func (h *call) newTask(first step, ahead model.Lookahead, chainLimit int) (*task, []model.Upcoming, error) {
 	state, err := bytesOf(h.state)
 	if err != nil {
 		return nil, nil, err
 	}
 	t := &task{
-		kind: h.kind, ref: h.c.Self(), now: h.c.Time(), exists: entityext.Of(h.c).Existence == entityext.Present, state: state,
+		kind: h.kind, ref: h.c.Self(), now: h.c.Time(), exists: h.c.Env().Existence == model.Present, state: state,
 		steps: []step{first}, done: make(chan error, 1),
 	}
-	if urgency := entityext.Of(h.c).Urgency; urgency != nil {
+	if urgency := h.c.Env().Urgency; urgency != nil {
 		t.deadline, t.awaited = urgency.Deadline(), urgency.Background()
 		t.seniority = urgency.Seniority()
 	}
 	t.failedOn = h.pool.retries.find(t.ref, &t.steps[0])
-	t.addSmallTables(h.inner.Tables())
+	t.addSmallTables(h.c.Tables())
 	if h.role != Query {
-		if err := t.addPending(h.inner.StoredReplies(), false); err != nil {
+		if err := t.addPending(h.c.StoredReplies(), false); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -306,11 +292,11 @@ func (h *call) exchange(t *task) error {
 			}
 			return nil
 		case time.Since(began) > readTime && len(t.pages) > len(t.kind.Tables)+maxSlowReads:
-			return entity.Errorf(entity.TooLarge, "the handler has read tables for more than %v: read fewer entries for one message", readTime)
+			return model.Errorf(model.TooLarge, "the handler has read tables for more than %v: read fewer entries for one message", readTime)
 		case time.Since(began) > workerproto.AnswerTimeout:
 			return h.unavailable(t, errOverloaded)
 		}
-		if err := t.supply(h.inner, t.results[0].Need); err != nil {
+		if err := t.supply(h.c, t.results[0].Need); err != nil {
 			return err
 		}
 	}
@@ -331,12 +317,12 @@ func (h *call) unavailable(t *task, why error) error {
 	} else if errors.Is(why, errOverloaded) {
 		h.pool.count(h.kind.App, Overloaded)
 	}
-	reason := entity.NotYet
+	reason := model.NotYet
 	if h.c.Caller().Timer != "" {
-		reason = entity.NotExecuted
+		reason = model.NotExecuted
 	}
-	return entity.Errorf(reason, "node %s cannot run kind %q of app %s: %v", h.pool.cfg.Node, h.kind.Name, h.kind.App, why).
-		With(entity.WaitsFor, WaitsForWorker).Retry(max(retryPause, t.retryAfter))
+	return model.Errorf(reason, "node %s cannot run kind %q of app %s: %v", h.pool.cfg.Node, h.kind.Name, h.kind.App, why).
+		With(model.WaitsFor, model.WaitsForWorker).Retry(max(retryPause, t.retryAfter))
 }
 
 // PanicPrefix begins the value with which a handler panics if its function has failed in a worker.
@@ -357,7 +343,7 @@ func (h *call) refusal(r *workerproto.Result) error {
 	case r.Reject != nil:
 		return rejection(r.Reject)
 	case r.NotYet != nil:
-		return h.c.NotYet(duration(r.NotYet.Pause), r.NotYet.Reason, "%s", r.NotYet.Message)
+		return model.Postpone(duration(r.NotYet.Pause), r.NotYet.Reason, r.NotYet.Message)
 	case r.Ignore:
 		h.log(r.Logs)
 		return h.c.Ignore()
@@ -366,11 +352,11 @@ func (h *call) refusal(r *workerproto.Result) error {
 	}
 	var fields []error
 	for _, f := range r.Invalid {
-		fields = append(fields, &entity.FieldError{Field: f.Field, Problem: f.Problem})
+		fields = append(fields, &model.FieldError{Field: f.Field, Problem: f.Problem})
 	}
 	return errors.Join(fields...)
 }
 
-func rejection(r *workerproto.Rejection) *entity.Rejection {
-	return (&entity.Rejection{Code: entity.Code(r.Code), Reason: r.Reason, Message: r.Message}).With(r.Details)
+func rejection(r *workerproto.Rejection) *model.Rejection {
+	return (&model.Rejection{Code: model.Code(r.Code), Reason: r.Reason, Message: r.Message}).With(r.Details)
 }

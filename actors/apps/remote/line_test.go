@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"writ/base/entityext"
 	"writ/base/fair"
 	"writ/base/problem"
 	"writ/base/workerproto"
@@ -40,7 +39,7 @@ func background() urgency { return urgency{awaited: make(chan struct{})} }
 // sleep runs a message of the given duration, and returns how long that took in all.
 func (r rig) sleep(work time.Duration, u urgency) (time.Duration, error) {
 	c, began := newContext(), time.Now()
-	entityext.Of(c).Urgency = u
+	c.Env().Urgency = u
 	_, err := r.Handler(r.kind, Command)(c, boxType.New().Interface(), &v1.Add{N: int64(work)})
 	return time.Since(began), err
 }

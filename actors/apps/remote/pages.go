@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/workerproto"
 )
 
@@ -32,13 +32,13 @@ const (
 // end of the table.
 type page struct {
 	table, from, to string
-	entries         []*entity.Entry
+	entries         []*model.Entry
 	size            int
 }
 
 // readPage reads a table's entries with from ≤ key < to, up to about the given size in bytes. The entry at
 // "from" is included even if it alone exceeds the size. The parameter "tables" may be nil.
-func readPage(tables entity.Entries, table, from, to string, size int) (page, error) {
+func readPage(tables model.Entries, table, from, to string, size int) (page, error) {
 	p, prefix := page{table: table, from: from, to: to, size: len(from) + stepOverhead}, table+"\x00"
 	end := prefix + to
 	if to == "" {
@@ -72,7 +72,7 @@ func (p page) encode(f *workerproto.Frame) workerproto.Page {
 
 // addSmallTables adds about the first eagerBytes of each declared table to the task, so that small tables are
 // sent whole. It ignores read errors, which come up again if the handler needs the table.
-func (t *task) addSmallTables(tables entity.Entries) {
+func (t *task) addSmallTables(tables model.Entries) {
 	for table := range t.kind.Tables {
 		if p, err := readPage(tables, table, "", "", eagerBytes); err == nil {
 			t.pages, t.extraBytes = append(t.pages, p), t.extraBytes+p.size
@@ -83,16 +83,16 @@ func (t *task) addSmallTables(tables entity.Entries) {
 // addPending adds the entity's pending (deferred) replies to the task. If the parameter "all" is false, it
 // adds at most one: that of the command that led to the message being handled. The parameter "stored" may be
 // nil.
-func (t *task) addPending(stored entity.StoredReplies, all bool) error {
+func (t *task) addPending(stored model.StoredReplies, all bool) error {
 	if stored == nil {
-		t.pending, t.allPending = []entity.StoredReply{}, []entity.StoredReply{}
+		t.pending, t.allPending = []model.StoredReply{}, []model.StoredReply{}
 		return nil
 	}
 	found, err := stored.Find(all)
 	for _, r := range found {
 		t.extraBytes += len(r.Data) + stepOverhead
 	}
-	found = append([]entity.StoredReply{}, found...)
+	found = append([]model.StoredReply{}, found...)
 	if all {
 		t.allPending = found
 	} else {
@@ -103,7 +103,7 @@ func (t *task) addPending(stored entity.StoredReplies, all bool) error {
 
 // supply extends the task with the data that the worker has asked for: a page of table entries, or all of the
 // entity's pending replies.
-func (t *task) supply(c internals, need *workerproto.Need) error {
+func (t *task) supply(c *model.Run, need *workerproto.Need) error {
 	if need.Pending {
 		if t.allPending != nil {
 			return errors.New("the worker asked for the pending replies, which it had got")
@@ -153,9 +153,9 @@ func (t *task) checkRead() error {
 	}
 	switch {
 	case entries > maxReadEntries:
-		return entity.TooMany("table entries that a worker reads for one message", "of a worker's reads", entries, maxReadEntries)
+		return model.TooMany("table entries that a worker reads for one message", "of a worker's reads", entries, maxReadEntries)
 	case t.extraBytes > maxReadBytes:
-		return entity.OverLimit("data that a worker reads for one message", "of a worker's reads", t.extraBytes, maxReadBytes)
+		return model.OverLimit("data that a worker reads for one message", "of a worker's reads", t.extraBytes, maxReadBytes)
 	}
 	return nil
 }

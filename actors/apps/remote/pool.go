@@ -1,6 +1,6 @@
 // Package remote is the node's side of the worker protocol. A [Pool] holds the connections of the workers, and
 // provides the handlers of the kinds that they run. Such a handler blocks its entity until a worker has
-// answered, validates the result, and applies it to the entity.Context as a compiled handler would.
+// answered, validates the result, and applies it to the model.Run as a compiled handler would.
 package remote
 
 import (
@@ -13,8 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/actors/entity"
 	"writ/base/fair"
+	"writ/base/model"
 	"writ/base/observe"
 	"writ/base/workerproto"
 )
@@ -41,7 +41,7 @@ type Config struct {
 	// MaxWorkers limits the connected workers. The default is the constant of that name.
 	MaxWorkers int
 	// ResumeLane has a lane delivered soon, if this node leads its emitter. It must not block, and may be nil.
-	ResumeLane func(source, destination entity.Ref)
+	ResumeLane func(source, destination model.Ref)
 	// Failures gets the failures of sink functions. It may be nil.
 	Failures *observe.FailureLog
 	// Direct answers each frame of tasks in place of a connected worker. Only tests set it.

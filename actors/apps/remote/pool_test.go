@@ -16,8 +16,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/workerproto"
 	v1 "writ/test/proto/writ/conformance/v1"
 )
@@ -108,8 +107,8 @@ func decodeSpan[M proto.Message](f *workerproto.Frame, s workerproto.Span, m M) 
 	return m
 }
 
-func newContext() *entity.Context {
-	return entity.NewContext(entity.Ref{Tenant: "t", Kind: "box", ID: "a"}, entity.Ref{}, time.Now())
+func newContext() *model.Run {
+	return model.NewRun(model.Ref{Tenant: "t", Kind: "box", ID: "a"}, model.Ref{}, time.Now())
 }
 
 // add runs a command on a new entity, and returns the error with which the handler was aborted.
@@ -121,7 +120,7 @@ func (r rig) add(n int64) error {
 
 func wantWaiting(t *testing.T, err error) {
 	t.Helper()
-	if e, ok := errors.AsType[*entity.Error](err); !ok || e.Reason != entity.NotYet || e.Details[entity.WaitsFor] != WaitsForWorker {
+	if e, ok := errors.AsType[*model.Error](err); !ok || e.Reason != model.NotYet || e.Details[model.WaitsFor] != model.WaitsForWorker {
 		t.Fatalf("got %v, want NOT_YET that waits for a worker", err)
 	}
 }
@@ -132,8 +131,8 @@ func TestOnlyAWorkerWithTheManifestAndATokenForTheKindGetsTasks(t *testing.T) {
 		r.connect(adding, func(p *Peer) { p.MayKind = func(kind string) bool { return kind != "box" } })
 		wantWaiting(t, r.add(1))
 		timer := newContext()
-		timer.SetCaller(&entity.Caller{Timer: "x"})
-		if _, err := r.Handler(r.kind, Command)(timer, boxType.New().Interface(), &v1.Add{}); entity.ReasonOf(err) != entity.NotExecuted {
+		timer.SetCaller(&model.Caller{Timer: "x"})
+		if _, err := r.Handler(r.kind, Command)(timer, boxType.New().Interface(), &v1.Add{}); model.ReasonOf(err) != model.NotExecuted {
 			t.Errorf("a timer got %v, want NOT_EXECUTED", err)
 		}
 		if n := r.Count("app", "hash", "box"); n != 0 || r.Failures()[Failure{"app", NoWorker}] != 2 {
@@ -221,7 +220,7 @@ func TestOnlyTheMessageThatKillsWorkersIsRefused(t *testing.T) {
 			calls.Go(func() {
 				c := newContext()
 				if n > 0 {
-					c = entity.NewContext(entity.Ref{Tenant: "t", Kind: "box", ID: "innocent"}, entity.Ref{}, time.Now())
+					c = model.NewRun(model.Ref{Tenant: "t", Kind: "box", ID: "innocent"}, model.Ref{}, time.Now())
 				}
 				_, err := r.Handler(r.kind, Command)(c, boxType.New().Interface(), &v1.Add{N: n - 1})
 				if (err != nil) != (n == 0) {
@@ -241,7 +240,7 @@ func TestOnlyTheMessageThatKillsWorkersIsRefused(t *testing.T) {
 			r.connectFragile("replacement", died)
 			<-time.After(time.Second)
 			err := r.add(test.n)
-			if err == nil || (entity.ReasonOf(err) == "") != test.refusedAtLast || len(died)-before != test.kills {
+			if err == nil || (model.ReasonOf(err) == "") != test.refusedAtLast || len(died)-before != test.kills {
 				t.Fatalf("%+v: %d workers died, and the error is %v", test, len(died)-before, err)
 			}
 		}
@@ -271,7 +270,7 @@ func TestAMessageThatHangsIsRetriedOnce(t *testing.T) {
 					send(c, workerproto.Started)
 				}
 			})
-			if err := r.add(test.n); err == nil || (entity.ReasonOf(err) == "") != test.refused {
+			if err := r.add(test.n); err == nil || (model.ReasonOf(err) == "") != test.refused {
 				t.Fatalf("attempt %d: %v", i, err)
 			}
 		}
@@ -399,7 +398,7 @@ func TestBadResultsFailTheHandler(t *testing.T) {
 	for result, want := range badResults() {
 		withRig(t, func(t *testing.T, r rig) {
 			r.connect(answering(result, []byte(badData)))
-			if err := r.add(1); err == nil || entity.ReasonOf(err) != "" || !strings.Contains(err.Error(), want) {
+			if err := r.add(1); err == nil || model.ReasonOf(err) != "" || !strings.Contains(err.Error(), want) {
 				t.Errorf("%s: got %v, want a failure with %q", result, err, want)
 			}
 		})
@@ -441,18 +440,18 @@ func TestAWildcardDoesNotAllowInternalKinds(t *testing.T) {
 	}
 }
 
-// mailbox is an entityext.Lookahead over a list of commands.
+// mailbox is a model.Lookahead over a list of commands.
 type mailbox struct {
 	waiting  []proto.Message
 	prepared any
 }
 
-func (*mailbox) First(string, string) (*entity.Entry, error) { return nil, nil }
-func (m *mailbox) Prepared() *any                            { return &m.prepared }
+func (*mailbox) First(string, string) (*model.Entry, error) { return nil, nil }
+func (m *mailbox) Prepared() *any                           { return &m.prepared }
 
-func (m *mailbox) Upcoming(limit int) (list []entityext.Upcoming) {
+func (m *mailbox) Upcoming(limit int) (list []model.Upcoming) {
 	for _, message := range m.waiting[:min(limit, len(m.waiting))] {
-		list = append(list, entityext.Upcoming{Message: message})
+		list = append(list, model.Upcoming{Message: message})
 	}
 	return list
 }

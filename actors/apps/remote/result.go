@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/textutil"
 	"writ/base/workerproto"
 )
@@ -65,11 +65,11 @@ func (h *call) reply(r *workerproto.Result) (reply proto.Message, err error) {
 		}
 	}
 	if r.ReplyLater != nil {
-		deferral := entity.ReplyChange{Within: duration(*r.ReplyLater)}
+		deferral := model.ReplyChange{Within: duration(*r.ReplyLater)}
 		if replies {
 			deferral.Command, deferral.Reply = h.message, reply
 		}
-		h.inner.AddReply(deferral)
+		h.c.AddReply(deferral)
 	}
 	return reply, nil
 }
@@ -118,11 +118,11 @@ func (h *call) typed(m workerproto.Message) (*encoded, error) {
 // event is like call.addressed, for a message that no saga sends. An answer to it would contain it.
 func (h *call) event(to workerproto.Address, m workerproto.Message) (*encoded, error) {
 	event, err := h.addressed(to, m)
-	if err != nil || len(event.data) <= entity.MaxAnsweredRequest {
+	if err != nil || len(event.data) <= model.MaxAnsweredRequest {
 		return event, err
 	}
 	if sink := h.kind.sink(to.Kind, event.desc.FullName()); sink != nil && sink.Answered {
-		return nil, entity.OverLimit("request to sink "+sink.Name, "of a request that is answered", len(event.data), entity.MaxAnsweredRequest)
+		return nil, model.OverLimit("request to sink "+sink.Name, "of a request that is answered", len(event.data), model.MaxAnsweredRequest)
 	}
 	return event, nil
 }
@@ -144,16 +144,15 @@ func (h *call) addressed(to workerproto.Address, m workerproto.Message) (*encode
 
 func (h *call) emit(e workerproto.Emission) error {
 	event, err := h.event(e.To, e.Message)
-	switch to := entity.To(e.To.Kind, e.To.ID); {
-	case err != nil:
-	case e.Key == nil:
-		h.c.EmitWith(to, event, entity.EmitOptions{Deadline: instant(e.Deadline), NewChain: e.NewChain})
-	case *e.Key == "": // the runtime refuses it
-		h.c.EmitWithKey(to, event, "")
-	default:
-		h.c.EmitWith(to, event, entity.EmitOptions{Key: *e.Key, Deadline: instant(e.Deadline), NewChain: e.NewChain})
+	if err != nil {
+		return err
 	}
-	return err
+	emitted := h.c.Emit(model.To(e.To.Kind, e.To.ID), event)
+	emitted.Deadline, emitted.NewChain = instant(e.Deadline), e.NewChain
+	if e.Key != nil { // even if it is empty, which the runtime refuses
+		emitted.Key, emitted.Keyed = *e.Key, true
+	}
+	return nil
 }
 
 func (h *call) changeTimer(change workerproto.TimerChange) (err error) {
@@ -166,9 +165,9 @@ func (h *call) changeTimer(change workerproto.TimerChange) (err error) {
 	if catchUp < 0 {
 		return fmt.Errorf("timer %.200q: catch_up must be once, skip or all", change.Name)
 	}
-	timer := entity.Timer{
-		At: instant(in.At), After: duration(in.After), To: entity.To(in.To.Kind, in.To.ID), Every: duration(in.Every), Cron: in.Cron,
-		Months: in.Months, Anchor: instant(in.Anchor), Zone: in.Zone, CatchUp: entity.CatchUp(catchUp),
+	timer := model.Timer{
+		At: instant(in.At), After: duration(in.After), To: model.To(in.To.Kind, in.To.ID), Every: duration(in.Every), Cron: in.Cron,
+		Months: in.Months, Anchor: instant(in.Anchor), Zone: in.Zone, CatchUp: model.CatchUp(catchUp),
 	}
 	if in.Command != nil {
 		timer.Command, err = h.typed(*in.Command)
@@ -200,12 +199,12 @@ func (h *call) changeEntry(e workerproto.Entry) error {
 	if err := cmp.Or(err, checkTable(e.Table)); err != nil {
 		return err
 	}
-	entry := &entity.Entry{Key: e.Table + "\x00" + string(key)}
+	entry := &model.Entry{Key: e.Table + "\x00" + string(key)}
 	switch declared, ok := h.kind.Tables[e.Table]; {
 	case len(key) > maxTableKey && e.Value == nil:
 		return nil // there is no such entry
 	case len(key) > maxTableKey:
-		return entity.OverLimit("key in table "+e.Table, "of a table's key", len(key), maxTableKey)
+		return model.OverLimit("key in table "+e.Table, "of a table's key", len(key), maxTableKey)
 	case e.Value == nil:
 	case ok && string(declared) != e.Value.Type:
 		return fmt.Errorf("table %s holds a %s, not a %.256s", e.Table, declared, e.Value.Type)
@@ -221,7 +220,7 @@ func (h *call) changeEntry(e workerproto.Entry) error {
 }
 
 func (h *call) changeJournal(j workerproto.JournalChange) error {
-	change := entity.JournalChange{Kind: h.kind.Name, Journal: j.Journal}
+	change := model.JournalChange{Kind: h.kind.Name, Journal: j.Journal}
 	if declared, ok := h.kind.Journals[j.Journal]; !ok || j.Event != nil && j.Event.Type != string(declared) {
 		return fmt.Errorf("the manifest declares no journal %.64q with events of that type", j.Journal)
 	}
@@ -232,7 +231,7 @@ func (h *call) changeJournal(j workerproto.JournalChange) error {
 		}
 		change.Type, change.Data = j.Event.Type, event.data
 	}
-	h.inner.AddJournal(change)
+	h.c.AddJournal(change)
 	return nil
 }
 
@@ -240,37 +239,37 @@ func (h *call) changeJournal(j workerproto.JournalChange) error {
 // among the entity's pending replies, and takes the reply's message type from the stored command. A worker
 // therefore cannot choose that type, or pass off an ordinary timer as a pending reply.
 func (h *call) complete(done workerproto.Completion) error {
-	if slices.ContainsFunc(h.c.Replies(), func(r entity.ReplyChange) bool { return r.Name == done.Name && r.Name != "" }) {
+	if slices.ContainsFunc(h.c.Replies(), func(r model.ReplyChange) bool { return r.Name == done.Name && r.Name != "" }) {
 		return nil // only the first completion counts
 	}
 	pending, err := h.findPending(done.Name)
 	if err != nil {
 		return err
 	}
-	change := entity.ReplyChange{Name: done.Name}
+	change := model.ReplyChange{Name: done.Name}
 	if done.Reject != nil {
 		change.Rejection = rejection(done.Reject)
 	} else if change.Reply, err = h.replyTo(protoreflect.FullName(pending.Type), done.Reply); err != nil {
 		return fmt.Errorf("its reply to a deferred %s: %w", pending.Type, err)
 	}
-	h.inner.AddReply(change)
+	h.c.AddReply(change)
 	return nil
 }
 
-func (h *call) findPending(name string) (entity.StoredReply, error) {
-	named := func(r entity.StoredReply) bool { return r.Name == name }
+func (h *call) findPending(name string) (model.StoredReply, error) {
+	named := func(r model.StoredReply) bool { return r.Name == name }
 	for _, all := range []bool{false, true} {
-		if stored := h.inner.StoredReplies(); stored != nil && !slices.ContainsFunc(h.found, named) {
+		if stored := h.c.StoredReplies(); stored != nil && !slices.ContainsFunc(h.found, named) {
 			var err error
 			if h.found, err = stored.Find(all); err != nil {
-				return entity.StoredReply{}, err
+				return model.StoredReply{}, err
 			}
 		}
 	}
 	if i := slices.IndexFunc(h.found, named); i >= 0 {
 		return h.found[i], nil
 	}
-	return entity.StoredReply{}, fmt.Errorf("it completed the reply %.64q, which is not pending", name)
+	return model.StoredReply{}, fmt.Errorf("it completed the reply %.64q, which is not pending", name)
 }
 
 func (h *call) log(lines []workerproto.LogLine) {

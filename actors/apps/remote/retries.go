@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 const (
@@ -29,7 +29,7 @@ type retries struct {
 }
 
 // key identifies a message. The caller holds mu.
-func (r *retries) key(ref entity.Ref, s *step) uint64 {
+func (r *retries) key(ref model.Ref, s *step) uint64 {
 	var h maphash.Hash
 	h.SetSeed(r.seed)
 	maphash.WriteComparable(&h, [...]string{ref.Tenant, ref.Kind, ref.ID, s.name, s.source.ID, s.caller.Timer})
@@ -38,7 +38,7 @@ func (r *retries) key(ref entity.Ref, s *step) uint64 {
 }
 
 // find returns the connections on which a message has failed.
-func (r *retries) find(ref entity.Ref, s *step) []uint64 {
+func (r *retries) find(ref model.Ref, s *step) []uint64 {
 	if !r.used.Load() {
 		return nil
 	}
@@ -52,7 +52,7 @@ func (r *retries) find(ref entity.Ref, s *step) []uint64 {
 }
 
 // add notes that a message has failed on a connection, after the earlier ones.
-func (r *retries) add(ref entity.Ref, s *step, earlier []uint64, c *conn) {
+func (r *retries) add(ref model.Ref, s *step, earlier []uint64, c *conn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.failedOn == nil || len(r.failedOn) >= maxRetries {

@@ -3,12 +3,12 @@ package remote
 import (
 	"math/big"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 // readLastPage returns a page with the last entries before the key "to", which is empty for the table's end.
 // Tables can only be read forwards, so it searches for the page's first key by bisection.
-func readLastPage(tables entity.Entries, table, to string, size int) (page, error) {
+func readLastPage(tables model.Entries, table, to string, size int) (page, error) {
 	// The entries from "low" on do not fit into a page, and those from "high" on do.
 	p, err := readPage(tables, table, "", to, size)
 	if err != nil || p.to == to {

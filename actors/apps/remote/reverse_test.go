@@ -6,15 +6,15 @@ import (
 	"strings"
 	"testing"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 // sortedKeys is a table named "t".
 type sortedKeys []string
 
-func (keys sortedKeys) First(from, to string) (*entity.Entry, error) {
+func (keys sortedKeys) First(from, to string) (*model.Entry, error) {
 	if i, _ := slices.BinarySearch(keys, from); i < len(keys) && keys[i] < to {
-		return &entity.Entry{Key: keys[i]}, nil
+		return &model.Entry{Key: keys[i]}, nil
 	}
 	return nil, nil
 }

@@ -7,12 +7,12 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/workerproto"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-func encodeSagaInput(f *workerproto.Frame, in *entityext.StepInput) *workerproto.SagaInput {
+func encodeSagaInput(f *workerproto.Frame, in *model.StepInput) *workerproto.SagaInput {
 	if in == nil {
 		return nil
 	}
@@ -47,15 +47,15 @@ func (h *call) continueSaga(r *workerproto.Result) (err error) {
 	case !begins && h.role != Saga:
 		return errors.New("it returned the result of a saga's step, but the manifest declares no such saga")
 	}
-	run := entityext.SagaOf(h.c)
+	run := h.c.Saga()
 	if run.Undo, err = h.request(r.Undo); err == nil && r.Next != nil {
 		run.Next, err = h.next(r.Next)
 	}
 	return err
 }
 
-func (h *call) next(in *workerproto.Next) (next *entityext.Next, err error) {
-	next = &entityext.Next{
+func (h *call) next(in *workerproto.Next) (next *model.Next, err error) {
+	next = &model.Next{
 		Action: recordv1.SagaStep_Action(slices.Index(workerproto.Actions(), in.Action)), Duration: duration(in.Duration),
 		Then: in.Then, Otherwise: in.Otherwise, Deadline: duration(in.Deadline), Label: in.Label,
 	}
@@ -77,7 +77,7 @@ func (h *call) next(in *workerproto.Next) (next *entityext.Next, err error) {
 	return next, nil
 }
 
-func (h *call) request(in *workerproto.Request) (*entityext.Request, error) {
+func (h *call) request(in *workerproto.Request) (*model.Request, error) {
 	if in == nil {
 		return nil, nil
 	}
@@ -86,7 +86,7 @@ func (h *call) request(in *workerproto.Request) (*entityext.Request, error) {
 		return nil, err
 	}
 	undo, err := h.request(in.Undo)
-	return &entityext.Request{
+	return &model.Request{
 		Kind: in.To.Kind, ID: in.To.ID, Message: message, Key: in.Key, Timeout: duration(in.Timeout),
 		Undo: undo, UndoStep: in.UndoStep, Harmless: in.Harmless, Irreversible: in.Irreversible,
 		OwnUndos: in.OwnUndos, UndoAnyway: in.UndoAnyway, GiveUp: in.GiveUp, Query: in.Query,
@@ -97,13 +97,13 @@ func (h *call) signal(in workerproto.Signal) (err error) {
 	if h.role == Query {
 		return errors.New("a query cannot signal or cancel a saga")
 	}
-	signal := entityext.Signal{Saga: in.Saga, Label: in.Label, Step: in.Step}
+	signal := model.Signal{Saga: in.Saga, Label: in.Label, Step: in.Step}
 	if in.Message != nil {
 		if signal.Message, err = h.typed(*in.Message); err != nil {
 			return err
 		}
 	}
-	run := entityext.SagaOf(h.c)
+	run := h.c.Saga()
 	run.Signals = append(run.Signals, signal)
 	return nil
 }

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/workerproto"
 )
 
@@ -163,7 +163,7 @@ func (c *conn) resumeOrphans(status *workerproto.Status) {
 	c.pool.mu.Unlock()
 	for _, lane := range status.Orphans[:min(len(status.Orphans), workerproto.MaxReportedOrphans)] {
 		if mayKind(lane.Source.Kind) {
-			c.pool.cfg.ResumeLane(entity.Ref{Tenant: lane.Tenant, Kind: lane.Source.Kind, ID: lane.Source.ID}, entity.Ref{Tenant: lane.Tenant, Kind: lane.Sink, ID: lane.ID})
+			c.pool.cfg.ResumeLane(model.Ref{Tenant: lane.Tenant, Kind: lane.Source.Kind, ID: lane.Source.ID}, model.Ref{Tenant: lane.Tenant, Kind: lane.Sink, ID: lane.ID})
 		}
 	}
 }

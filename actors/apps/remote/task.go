@@ -3,9 +3,8 @@ package remote
 import (
 	"time"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
 	"writ/base/fair"
+	"writ/base/model"
 	"writ/base/workerproto"
 )
 
@@ -14,7 +13,7 @@ type task struct {
 	call *workerproto.FunctionCall // set if the task stands for a call of a sink function
 
 	kind   *Kind
-	ref    entity.Ref
+	ref    model.Ref
 	now    time.Time
 	exists bool
 	state  []byte
@@ -23,7 +22,7 @@ type task struct {
 	// These fields hold deferred replies that the entity has yet to give. They are sent to the worker with the
 	// task's first message. The field allPending has all such replies, and "pending" has only the reply to the
 	// command that led to that message. A nil field is not sent.
-	pending, allPending []entity.StoredReply
+	pending, allPending []model.StoredReply
 	// extraBytes is the size of the table entries and pending replies that are sent with the task.
 	extraBytes int
 	// suspect is set if the task's first message may have crashed a worker: an earlier worker was lost before
@@ -33,7 +32,7 @@ type task struct {
 	killedAt time.Time
 	// function is set if the task only stands for the call of a sink function, in the choice of a worker.
 	function bool
-	// awaited is nil for a client's message. See entityext.Urgency.
+	// awaited is nil for a client's message. See model.Urgency.
 	awaited   <-chan struct{}
 	deadline  time.Time
 	seniority fair.Seniority
@@ -59,12 +58,12 @@ type step struct {
 	role        Role
 	name        string
 	data        []byte
-	caller      entity.Caller
-	source      entity.Ref
+	caller      model.Caller
+	source      model.Ref
 	due         time.Time
 	undo        bool
 	answer      *sinkAnswer
-	saga        *entityext.StepInput
+	saga        *model.StepInput
 	traceparent string
 }
 
@@ -118,7 +117,7 @@ func (t *task) encode(f *workerproto.Frame) workerproto.Task {
 	return out
 }
 
-func encodePending(f *workerproto.Frame, replies []entity.StoredReply) []workerproto.Pending {
+func encodePending(f *workerproto.Frame, replies []model.StoredReply) []workerproto.Pending {
 	if replies == nil {
 		return nil
 	}

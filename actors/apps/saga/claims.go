@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -77,7 +77,7 @@ func keyUsed(at Place, other *recordv1.KeyClaim) *recordv1.Refusal {
 	} else if other.GetExclusive() && other.GetState() == recordv1.Saga_UNDONE {
 		advice = remedy
 	}
-	return Refuse(entity.CallKeyUsed, fmt.Sprintf(
+	return Refuse(model.CallKeyUsed, fmt.Sprintf(
 		"the request to %s was not sent, because %s has used its key, and the receiver would repeat that reply: %s", at.Call.GetKind(), owner, advice))
 }
 

@@ -4,14 +4,14 @@ import (
 	"iter"
 	"strconv"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/record"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
 // CauseOf returns the cause of a call of an entity's saga. Receivers remember the keys that derive from it, so the input
 // of that hash must never change. It includes an operator's retries, because a receiver would replay its refusal.
-func CauseOf(ref entity.Ref, s *recordv1.Saga, at Place) []byte {
+func CauseOf(ref model.Ref, s *recordv1.Saga, at Place) []byte {
 	call := at.Call
 	if call.GetKey() != "" {
 		return record.Cause(nil, 0, "key", ref.Tenant, call.GetKind(), call.GetId(), call.GetKey())

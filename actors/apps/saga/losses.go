@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"slices"
 
-	"writ/actors/entity"
 	"writ/base/metastate"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -28,8 +28,8 @@ func (m *Machine) lossesAt(at Place) (found []*nodev1.LaneLosses) {
 	return found
 }
 
-func (m *Machine) destination(call *recordv1.SagaCall) entity.Ref {
-	return entity.Ref{Tenant: m.Entity.Tenant, Kind: call.GetKind(), ID: call.GetId()}
+func (m *Machine) destination(call *recordv1.SagaCall) model.Ref {
+	return model.Ref{Tenant: m.Entity.Tenant, Kind: call.GetKind(), ID: call.GetId()}
 }
 
 // holdBack makes an unsent call wait for a verdict if its destination may have executed it, and reports whether it did.
@@ -51,7 +51,7 @@ func (m *Machine) holdBack(at Place) bool {
 		call.SentAt = 0
 		call.Doubted = true
 		call.DoubtedEpoch = losses.GetEpoch()
-		call.Refusal = Refuse(entity.RequestUnanswered, "it was not sent, because its destination may have executed it before the forced recovery")
+		call.Refusal = Refuse(model.RequestUnanswered, "it was not sent, because its destination may have executed it before the forced recovery")
 		return true
 	}
 	return false

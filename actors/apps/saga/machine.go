@@ -15,7 +15,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -29,7 +29,7 @@ const Never = math.MaxInt64
 type Machine struct {
 	*recordv1.Saga
 	// Entity owns the saga.
-	Entity entity.Ref
+	Entity model.Ref
 	// Now is in Unix nanoseconds. While TimeHeld is set, it ends no sleep, wait or deadline.
 	Now      int64
 	TimeHeld bool
@@ -81,7 +81,7 @@ func IsOpen(s *recordv1.Saga) bool { return s != nil && s.GetState() <= recordv1
 
 // Refuse returns a refusal of Writ's own.
 func Refuse(reason, message string) *recordv1.Refusal {
-	return &recordv1.Refusal{Code: uint32(entity.FailedPrecondition), Reason: reason, Message: message}
+	return &recordv1.Refusal{Code: uint32(model.FailedPrecondition), Reason: reason, Message: message}
 }
 
 func lastStep(s *recordv1.Saga) *recordv1.SagaStep { return s.GetSteps()[len(s.GetSteps())-1] }
@@ -253,7 +253,7 @@ func (m *Machine) checkTime(step *recordv1.SagaStep) {
 		}
 	}
 	if over {
-		m.stop(Refuse(entity.SagaDeadline, "the saga has not finished by its deadline"))
+		m.stop(Refuse(model.SagaDeadline, "the saga has not finished by its deadline"))
 	}
 	if m.Failure != nil || !Awaits(m.Saga, step.GetThen()) {
 		return
@@ -262,7 +262,7 @@ func (m *Machine) checkTime(step *recordv1.SagaStep) {
 		step.Signal = m.Signals[i]
 		m.Signals = slices.Delete(m.Signals, i, i+1)
 	} else if m.reached(step.GetUntil()) {
-		step.Refusal = Refuse(entity.WaitTimeout, "step "+step.GetThen()+" has not got its signal in time")
+		step.Refusal = Refuse(model.WaitTimeout, "step "+step.GetThen()+" has not got its signal in time")
 	}
 }
 
@@ -619,7 +619,7 @@ func (m *Machine) End() {
 	}
 	for _, r := range requests(m.Saga) {
 		if r.GetUndo().GetState() == recordv1.SagaCall_SKIPPED {
-			m.abandon(Refuse(entity.UndoSkipped, "an operator has skipped an undo, so its request may still be in effect"))
+			m.abandon(Refuse(model.UndoSkipped, "an operator has skipped an undo, so its request may still be in effect"))
 			return
 		}
 	}
@@ -657,7 +657,7 @@ func (m *Machine) Signal(step string, message *recordv1.Payload) {
 
 // Cancel undoes the saga, unless it is or becomes irreversible. The argument says who has cancelled it.
 func (m *Machine) Cancel(by string) {
-	m.stop(Refuse(entity.SagaCancelled, by+" has cancelled the saga"))
+	m.stop(Refuse(model.SagaCancelled, by+" has cancelled the saga"))
 }
 
 // ClockJumped moves the times that the saga waits for by a step of the clock, which is not 0.

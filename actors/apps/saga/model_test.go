@@ -113,14 +113,14 @@ type truth struct {
 	replyPending bool
 }
 
-type model struct {
+type situation struct {
 	Machine
 	truth
 }
 
-func (m *model) fact(at Place) *fact { return &m.facts[2*at.Step+at.Position] }
+func (m *situation) fact(at Place) *fact { return &m.facts[2*at.Step+at.Position] }
 
-func (m *model) restore() *nodev1.Restore {
+func (m *situation) restore() *nodev1.Restore {
 	if m.restored {
 		return &nodev1.Restore{Epoch: 1, CutAt: 1}
 	}
@@ -140,7 +140,7 @@ type explorer struct {
 	reached map[string]int
 }
 
-func (x *explorer) require(ok bool, m *model, rule string) {
+func (x *explorer) require(ok bool, m *situation, rule string) {
 	if !ok {
 		x.t.Fatalf("%s\nafter %q\n%+v\n%v", rule, x.path, m.truth, m.Saga)
 	}
@@ -148,15 +148,15 @@ func (x *explorer) require(ok bool, m *model, rule string) {
 
 func (x *explorer) begin(start truth) {
 	start.now = 1
-	x.runStep(&model{Machine{Saga: &recordv1.Saga{ReachesSink: true, Deadline: later(1, x.timeLimit), TimeLimit: x.timeLimit}}, start})
+	x.runStep(&situation{Machine{Saga: &recordv1.Saga{ReachesSink: true, Deadline: later(1, x.timeLimit), TimeLimit: x.timeLimit}}, start})
 }
 
 // try applies an action to a copy of the model, and explores on unless the action reports that it is not possible.
-func (x *explorer) try(from *model, name string, troubles int, action func(*model) bool) bool {
+func (x *explorer) try(from *situation, name string, troubles int, action func(*situation) bool) bool {
 	if troubles > from.troubles {
 		return false
 	}
-	m := &model{Machine{Saga: proto.CloneOf(from.Saga), Now: from.now, Held: from.Held, Undone: x.undone, Abandoned: x.abandoned}, from.truth}
+	m := &situation{Machine{Saga: proto.CloneOf(from.Saga), Now: from.now, Held: from.Held, Undone: x.undone, Abandoned: x.abandoned}, from.truth}
 	m.Begins = !from.replyPending
 	m.troubles -= troubles
 	if !action(m) {
@@ -180,11 +180,11 @@ func (x *explorer) try(from *model, name string, troubles int, action func(*mode
 	return true
 }
 
-func (x *explorer) do(from *model, name string, troubles int, action func(*model)) {
-	x.try(from, name, troubles, func(m *model) bool { action(m); return true })
+func (x *explorer) do(from *situation, name string, troubles int, action func(*situation)) {
+	x.try(from, name, troubles, func(m *situation) bool { action(m); return true })
 }
 
-func (x *explorer) check(m *model, task *Task) {
+func (x *explorer) check(m *situation, task *Task) {
 	for at, r := range requests(m.Saga) {
 		if at.Call.GetState() == recordv1.SagaCall_GIVEN_UP {
 			x.require(r.GetUndoAnyway() || !m.fact(at).undoable && !r.GetIrreversible(), m, "only a dispensable request is given up")
@@ -229,7 +229,7 @@ func (x *explorer) check(m *model, task *Task) {
 	}
 }
 
-func (x *explorer) expand(m *model, task *Task, due int64) {
+func (x *explorer) expand(m *situation, task *Task, due int64) {
 	status := StatusOf(&recordv1.Timer{Saga: m.Saga, Next: due}, m.restore(), func(_, _ string) *recordv1.Lane { return nil })
 	x.reached[status.State]++
 	x.reached[status.Problem]++
@@ -244,7 +244,7 @@ func (x *explorer) expand(m *model, task *Task, due int64) {
 	if task != nil {
 		x.runHandler(m, task)
 	} else if moves && due != m.Deadline && !asksAgain {
-		x.do(m, "it is due", 0, func(m *model) { m.troubled, m.Now = m.troubled || Awaits(m.Saga, "next"), due })
+		x.do(m, "it is due", 0, func(m *situation) { m.troubled, m.Now = m.troubled || Awaits(m.Saga, "next"), due })
 	}
 	for _, at := range Pending(m.Saga) {
 		if at.Call.GetState() == recordv1.SagaCall_OPEN {
@@ -259,14 +259,14 @@ func (x *explorer) expand(m *model, task *Task, due int64) {
 	x.disturb(m)
 }
 
-func (x *explorer) disturb(m *model) {
+func (x *explorer) disturb(m *situation) {
 	if m.Failure == nil && m.Deadline > m.Now {
-		x.do(m, "the deadline passes", 1, func(m *model) { m.Now, m.troubled = m.Deadline, m.troubled || m.FailingSince == 0 && !m.Held })
+		x.do(m, "the deadline passes", 1, func(m *situation) { m.Now, m.troubled = m.Deadline, m.troubled || m.FailingSince == 0 && !m.Held })
 	}
 	if !m.restored {
-		x.do(m, "restore", 1, func(m *model) { m.restored = true })
+		x.do(m, "restore", 1, func(m *situation) { m.restored = true })
 	}
-	if signal := func(m *model) { m.Signal("next", nil) }; len(m.Signals) == 0 && m.MayGoOn() {
+	if signal := func(m *situation) { m.Signal("next", nil) }; len(m.Signals) == 0 && m.MayGoOn() {
 		if Awaits(m.Saga, "next") {
 			x.do(m, "signal", 0, signal)
 		} else if m.steps > 0 {
@@ -275,29 +275,29 @@ func (x *explorer) disturb(m *model) {
 	}
 }
 
-func (x *explorer) runHandler(m *model, task *Task) {
-	x.do(m, "bug", 1, func(m *model) { m.Failed() })
-	x.do(m, "not yet", 1, func(m *model) { m.Postpone(1) })
+func (x *explorer) runHandler(m *situation, task *Task) {
+	x.do(m, "bug", 1, func(m *situation) { m.Failed() })
+	x.do(m, "not yet", 1, func(m *situation) { m.Postpone(1) })
 	if task.Role >= appv1.Step_UNDONE {
-		x.do(m, "undone", 0, func(m *model) { m.End() })
+		x.do(m, "undone", 0, func(m *situation) { m.End() })
 		return
 	}
-	x.do(m, "reject", 1, func(m *model) { m.Rejected(task, Refuse("NO", "")); m.troubled = true })
+	x.do(m, "reject", 1, func(m *situation) { m.Rejected(task, Refuse("NO", "")); m.troubled = true })
 	if task.Role == appv1.Step_UNDO {
-		x.do(m, "undo", 0, func(m *model) { m.PlannedUndo(&recordv1.SagaCall{Kind: "k"}) })
+		x.do(m, "undo", 0, func(m *situation) { m.PlannedUndo(&recordv1.SagaCall{Kind: "k"}) })
 	} else {
 		x.runStep(m)
 	}
 }
 
 // runStep tries each shape of a step, which is Sleep, Wait, or a list of requests. "?" adds a recovery.
-func (x *explorer) runStep(m *model) {
+func (x *explorer) runStep(m *situation) {
 	if m.steps == 0 {
-		x.do(m, "finish", 0, func(m *model) { m.Stepped(&recordv1.SagaStep{Action: recordv1.SagaStep_FINISH}, 0) })
+		x.do(m, "finish", 0, func(m *situation) { m.Stepped(&recordv1.SagaStep{Action: recordv1.SagaStep_FINISH}, 0) })
 		return
 	}
 	for _, shape := range x.shapes[m.steps-1] {
-		x.do(m, shape, 0, func(m *model) {
+		x.do(m, shape, 0, func(m *situation) {
 			step := &recordv1.SagaStep{Then: "next"}
 			shape, recovers := strings.CutSuffix(shape, "?")
 			if recovers {
@@ -342,13 +342,13 @@ func requestOf(letters string) *recordv1.SagaRequest {
 }
 
 // tell records that the saga learns the true outcome of a call.
-func (m *model) tell(at Place, happened bool) {
+func (m *situation) tell(at Place, happened bool) {
 	f := m.fact(at)
 	f.doubtful, f.happened, f.undone = false, happened || at.Undo, happened && at.Undo
 	m.irreversible = m.irreversible || happened && m.Steps[at.Step].GetRequests()[at.Position].GetIrreversible()
 }
 
-func (x *explorer) answer(m *model, at Place) {
+func (x *explorer) answer(m *situation, at Place) {
 	answers := []Answer{
 		{State: recordv1.SagaCall_DONE},
 		{State: recordv1.SagaCall_POSTPONED},
@@ -367,7 +367,7 @@ func (x *explorer) answer(m *model, at Place) {
 		answers = append(answers, Answer{State: recordv1.SagaCall_REFUSED, Refusal: Refuse("EXPIRED", ""), Expired: true})
 	}
 	for i, a := range answers {
-		x.do(m, fmt.Sprint(at.Call.GetNumber(), " is ", a.State), min(i, 1), func(m *model) {
+		x.do(m, fmt.Sprint(at.Call.GetNumber(), " is ", a.State), min(i, 1), func(m *situation) {
 			x.require(m.Answered(at.Call.GetNumber(), a) && !m.Answered(at.Call.GetNumber(), a), m, "a call takes one answer")
 			m.tell(at, a.State == recordv1.SagaCall_DONE || a.State == recordv1.SagaCall_UNREADABLE)
 			m.fact(at).doubtful = a.State == recordv1.SagaCall_UNKNOWN || a.State == recordv1.SagaCall_UNREADABLE
@@ -378,9 +378,9 @@ func (x *explorer) answer(m *model, at Place) {
 
 // operate tries all actions of an operator, whose verdicts are true. It reports whether one other than a cancellation
 // is possible.
-func (x *explorer) operate(m *model) (possible bool) {
-	change := func(action nodev1.ChangeSagaRequest_Action, at Place, troubles int, then func(*model)) bool {
-		return x.try(m, action.String(), troubles, func(m *model) bool {
+func (x *explorer) operate(m *situation) (possible bool) {
+	change := func(action nodev1.ChangeSagaRequest_Action, at Place, troubles int, then func(*situation)) bool {
+		return x.try(m, action.String(), troubles, func(m *situation) bool {
 			err := m.Change(Change{action, at.Call.GetNumber(), 1, nil, func(*recordv1.SagaCall) bool { return false }, func(at Place) (*recordv1.Payload, error) {
 				m.tell(at, true)
 				return nil, nil
@@ -389,13 +389,13 @@ func (x *explorer) operate(m *model) (possible bool) {
 			return err == nil
 		})
 	}
-	nothing, stop := func(*model) {}, func(m *model) { m.stopped = true }
+	nothing, stop := func(*situation) {}, func(m *situation) { m.stopped = true }
 	if m.Failure == nil {
 		change(nodev1.ChangeSagaRequest_CANCEL, Place{}, 1, stop)
 	}
 	if m.Held {
 		change(nodev1.ChangeSagaRequest_UNDO, Place{}, 0, stop)
-		possible = change(nodev1.ChangeSagaRequest_CONTINUE, Place{}, 0, func(m *model) {
+		possible = change(nodev1.ChangeSagaRequest_CONTINUE, Place{}, 0, func(m *situation) {
 			m.stopped = m.stopped && (m.State != recordv1.Saga_RUNNING || !slices.ContainsFunc(lastStep(m.Saga).GetRequests(), (*recordv1.SagaRequest).GetIrreversible))
 		})
 	}
@@ -412,11 +412,11 @@ func (x *explorer) operate(m *model) (possible bool) {
 		possible = change(nodev1.ChangeSagaRequest_RETRY, Place{}, 0, nothing) || possible
 	}
 	_, undo := nextUndo(m.Saga)
-	change(nodev1.ChangeSagaRequest_SKIP, Place{}, 0, func(m *model) { m.fact(undo).skipped = true })
+	change(nodev1.ChangeSagaRequest_SKIP, Place{}, 0, func(m *situation) { m.fact(undo).skipped = true })
 	for _, at := range Pending(m.Saga) {
 		if at.Call.GetState() != recordv1.SagaCall_DONE && at.Call.GetState() != recordv1.SagaCall_WITHDRAWN {
 			possible = change(nodev1.ChangeSagaRequest_SETTLE_HAPPENED, at, 0, nothing) || possible
-			change(nodev1.ChangeSagaRequest_SETTLE_FAILED, at, 0, func(m *model) { m.fact(at).doubtful, m.troubled = false, true })
+			change(nodev1.ChangeSagaRequest_SETTLE_FAILED, at, 0, func(m *situation) { m.fact(at).doubtful, m.troubled = false, true })
 		}
 	}
 	return possible

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -48,7 +48,7 @@ func (m *Machine) Change(c Change) error {
 		if m.Held { // its handler must run
 			m.Held, m.ReleasedEpoch = false, c.Epoch
 		}
-		m.abandon(Refuse(entity.SagaAbandoned, "an operator has abandoned the saga, so some of its effects may remain"))
+		m.abandon(Refuse(model.SagaAbandoned, "an operator has abandoned the saga, so some of its effects may remain"))
 		return nil
 	case nodev1.ChangeSagaRequest_CANCEL:
 		if m.Failure != nil && !m.Held {
@@ -171,7 +171,7 @@ func (m *Machine) settle(c Change) (err error) {
 	case found[0].Call.GetState() == recordv1.SagaCall_UNREADABLE:
 		return errors.New("the call has taken effect: settle it as happened, and supply its reply")
 	default:
-		answer.State, answer.Refusal = recordv1.SagaCall_REFUSED, Refuse(entity.RequestSkipped, "an operator has settled the request as failed")
+		answer.State, answer.Refusal = recordv1.SagaCall_REFUSED, Refuse(model.RequestSkipped, "an operator has settled the request as failed")
 	}
 	m.record(found[0], answer)
 	return err

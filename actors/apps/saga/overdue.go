@@ -3,8 +3,7 @@ package saga
 import (
 	"time"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -26,7 +25,7 @@ const answerPatience = 10 * time.Minute
 
 // StatusAt is like [StatusOf], but also finds the problems that depend on the time and on the saga's kind, which is nil
 // if it is not deployed.
-func StatusAt(now time.Time, def *entity.Definition, timer *recordv1.Timer, latest *nodev1.Restore, lane func(kind, id string) *recordv1.Lane) Status {
+func StatusAt(now time.Time, def *model.Definition, timer *recordv1.Timer, latest *nodev1.Restore, lane func(kind, id string) *recordv1.Lane) Status {
 	status := StatusOf(timer, latest, lane)
 	if status.State != Running && status.State != Undoing && status.State != Waiting {
 		return status
@@ -67,11 +66,11 @@ func StatusChanges(s *recordv1.Saga) []int64 {
 // LacksNextStep reports whether a running saga is to continue at a step that is not declared.
 func LacksNextStep(s *recordv1.Saga, declared *appv1.Saga) bool {
 	then := lastStep(s).GetThen()
-	return s.GetState() == recordv1.Saga_RUNNING && then != "" && entityext.FindStep(declared, then) == nil
+	return s.GetState() == recordv1.Saga_RUNNING && then != "" && model.FindStep(declared, then) == nil
 }
 
 // isAtMissingStep reports whether a saga has tried to run a step that its kind lacks, or waits for a signal to one.
-func isAtMissingStep(s *recordv1.Saga, def *entity.Definition) bool {
+func isAtMissingStep(s *recordv1.Saga, def *model.Definition) bool {
 	running := s.GetState() == recordv1.Saga_RUNNING
 	switch undo, _ := nextUndo(s); {
 	case s.GetFailingSince() == 0 && (!running || !Awaits(s, lastStep(s).GetThen())):
@@ -79,7 +78,7 @@ func isAtMissingStep(s *recordv1.Saga, def *entity.Definition) bool {
 	case def == nil || def.Command(s.GetCommand()) == nil:
 		return true
 	case !running && undo == nil: // the last handler is optional, and can have any name
-		return entityext.Of(def.Command(s.GetCommand())).Saga == nil
+		return def.Command(s.GetCommand()).Saga == nil
 	}
-	return entityext.FindStep(entityext.Of(def.Command(s.GetCommand())).Saga, nextHandler(s)) == nil
+	return model.FindStep(def.Command(s.GetCommand()).Saga, nextHandler(s)) == nil
 }

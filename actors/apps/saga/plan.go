@@ -6,8 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	appv1 "writ/proto/writ/app/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -33,20 +32,20 @@ const (
 type Planner struct {
 	Declared *appv1.Saga
 	// Call validates and converts a request, without regard to its undo.
-	Call func(*entityext.Request) (*recordv1.SagaCall, error)
+	Call func(*model.Request) (*recordv1.SagaCall, error)
 }
 
 // Step converts the result of the step with the given original name.
-func (p Planner) Step(name string, next *entityext.Next) (step *recordv1.SagaStep, err error) {
+func (p Planner) Step(name string, next *model.Next) (step *recordv1.SagaStep, err error) {
 	switch {
 	case next == nil:
 		return nil, errors.New("it did not say what happens next")
-	case next.Label != "" && name != entityext.FirstStep:
+	case next.Label != "" && name != model.FirstStep:
 		return nil, errors.New("only the first step can set a label")
 	case next.Action != recordv1.SagaStep_REQUEST && len(next.Requests) > 0:
 		return nil, errors.New("it cannot make requests while it sleeps, waits or finishes")
 	case len(next.Requests) > MaxRequests:
-		return nil, entity.TooMany("requests", "of a saga's step", len(next.Requests), MaxRequests)
+		return nil, model.TooMany("requests", "of a saga's step", len(next.Requests), MaxRequests)
 	}
 	step = &recordv1.SagaStep{Name: name, Action: next.Action}
 	roles := []appv1.Step_Role{appv1.Step_STEP}
@@ -73,17 +72,17 @@ func (p Planner) Step(name string, next *entityext.Next) (step *recordv1.SagaSte
 
 // Name returns the original name of a step, which must have one of the given roles.
 func (p Planner) Name(name string, roles ...appv1.Step_Role) (string, error) {
-	switch step := entityext.FindStep(p.Declared, name); {
+	switch step := model.FindStep(p.Declared, name); {
 	case step == nil:
 		return "", fmt.Errorf("the saga declares no step %.64q", name)
 	case !slices.Contains(roles, step.GetRole()):
 		return "", fmt.Errorf("step %q is declared as %v, but is used as %v", name, step.GetRole(), roles[0])
 	default:
-		return entityext.OriginalName(step), nil
+		return model.OriginalName(step), nil
 	}
 }
 
-func (p Planner) request(r *entityext.Request, alone bool) (out *recordv1.SagaRequest, err error) {
+func (p Planner) request(r *model.Request, alone bool) (out *recordv1.SagaRequest, err error) {
 	switch {
 	case r.Query && (effects(r) != 1 || r.UndoAnyway):
 		return nil, fmt.Errorf("its request to %.64s is a query, which has no effect to undo", r.Kind)
@@ -110,7 +109,7 @@ func (p Planner) request(r *entityext.Request, alone bool) (out *recordv1.SagaRe
 }
 
 // effects counts the ways in which a request says what is to be undone.
-func effects(r *entityext.Request) (n int) {
+func effects(r *model.Request) (n int) {
 	for _, set := range []bool{r.Undo != nil, r.UndoStep != "", r.OwnUndos, r.Harmless || r.Query, r.Irreversible} {
 		if set {
 			n++
@@ -120,7 +119,7 @@ func effects(r *entityext.Request) (n int) {
 }
 
 // Undo converts the request that undoes another. It returns nil for nil.
-func (p Planner) Undo(r *entityext.Request) (*recordv1.SagaCall, error) {
+func (p Planner) Undo(r *model.Request) (*recordv1.SagaCall, error) {
 	switch {
 	case r == nil:
 		return nil, nil
@@ -133,26 +132,26 @@ func (p Planner) Undo(r *entityext.Request) (*recordv1.SagaCall, error) {
 }
 
 // Input returns the arguments of a task's handler as that is declared now, which a deploy may have changed.
-func Input(declared *appv1.Step, task *Task, command []byte) (*entityext.StepInput, error) {
+func Input(declared *appv1.Step, task *Task, command []byte) (*model.StepInput, error) {
 	role := declared.GetRole()
 	if joins := role == appv1.Step_JOIN && task.Role == appv1.Step_STEP; !joins && (role != task.Role || (role == appv1.Step_STEP && len(task.Messages) != 1)) {
 		return nil, fmt.Errorf("it is declared as %v, and had another role when the saga chose it", role)
 	}
-	in := &entityext.StepInput{Step: declared.GetName(), Command: command, Refusal: task.Refusal}
+	in := &model.StepInput{Step: declared.GetName(), Command: command, Refusal: task.Refusal}
 	for _, m := range task.Messages {
-		data, err := entityext.ReplyAs(declared.GetInput(), m.GetType(), m.GetData())
+		data, err := model.ReplyAs(declared.GetInput(), m.GetType(), m.GetData())
 		if err != nil {
 			return nil, err
 		}
-		in.Messages = append(in.Messages, &recordv1.Payload{Type: cmp.Or(declared.GetInput(), m.GetType(), entityext.NoInput), Data: data})
+		in.Messages = append(in.Messages, &recordv1.Payload{Type: cmp.Or(declared.GetInput(), m.GetType(), model.NoInput), Data: data})
 	}
 	for _, r := range task.Recovers {
 		if call := r.GetCall(); isRefused(call) {
-			in.Results = append(in.Results, entityext.Result{Refusal: call.GetRefusal(), Body: call.GetReply().GetData()})
+			in.Results = append(in.Results, model.Result{Refusal: call.GetRefusal(), Body: call.GetReply().GetData()})
 		} else if call.GetReply().GetType() != "" {
-			in.Results = append(in.Results, entityext.Result{Reply: call.GetReply()})
+			in.Results = append(in.Results, model.Result{Reply: call.GetReply()})
 		} else {
-			in.Results = append(in.Results, entityext.Result{})
+			in.Results = append(in.Results, model.Result{})
 		}
 	}
 	return in, nil
@@ -161,7 +160,7 @@ func Input(declared *appv1.Step, task *Task, command []byte) (*entityext.StepInp
 // ReadsReply reports whether a handler gets the reply to a call.
 func ReadsReply(declared *appv1.Saga, s *recordv1.Saga, at Place) bool {
 	reads := func(name string) bool {
-		return name != "" && entityext.FindStep(declared, name).GetInput() != entityext.NoInput
+		return name != "" && model.FindStep(declared, name).GetInput() != model.NoInput
 	}
 	step := s.GetSteps()[at.Step]
 	return !at.Undo && (reads(step.GetThen()) || reads(step.GetRequests()[at.Position].GetUndoStep()))

@@ -3,7 +3,7 @@ package saga
 import (
 	"slices"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -23,7 +23,7 @@ func (m *Machine) becomeIrreversible() {
 		if call.GetState() != recordv1.SagaCall_GIVEN_UP || call.GetRefusal() != nil {
 			continue
 		}
-		call.Refusal = Refuse(entity.RequestUnanswered, "the saga had given the request up when a child became irreversible, so its outcome is unknown")
+		call.Refusal = Refuse(model.RequestUnanswered, "the saga had given the request up when a child became irreversible, so its outcome is unknown")
 		if call.GetQuery() {
 			plan(call)
 		} else if r.GetUndoAnyway() { // a recovery could finish the saga, and would leave the effect in place

@@ -3,8 +3,8 @@ package saga
 import (
 	"errors"
 
-	"writ/actors/entity"
 	"writ/base/metastate"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -82,7 +82,7 @@ func (m *Machine) doubtUndo(at Place) {
 	if undo := at.Call; m.UndosInDoubt && undo.GetSink() && !undo.GetDoubted() && undo.GetState() == recordv1.SagaCall_PLANNED {
 		m.Calls++
 		undo.State, undo.Number, undo.Doubted = recordv1.SagaCall_UNKNOWN, m.Calls, true
-		undo.Refusal = Refuse(entity.RequestUnanswered, "it was not sent, because the old cluster may have reversed the request with the undo of the saga's parent")
+		undo.Refusal = Refuse(model.RequestUnanswered, "it was not sent, because the old cluster may have reversed the request with the undo of the saga's parent")
 	}
 }
 

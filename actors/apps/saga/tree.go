@@ -3,7 +3,7 @@ package saga
 import (
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -109,9 +109,9 @@ func (m *Machine) Obey(control *recordv1.Row, epoch uint64) *recordv1.Refusal {
 	case recordv1.SagaControl_UNDO:
 		switch {
 		case m.Irreversible:
-			return Refuse(entity.SagaIrreversible, "the child has made an irreversible request, so it cannot be undone")
+			return Refuse(model.SagaIrreversible, "the child has made an irreversible request, so it cannot be undone")
 		case !m.AwaitsParent && m.UndoneBy == nil:
-			return Refuse(entity.SagaNotRunning, "the child has not finished")
+			return Refuse(model.SagaNotRunning, "the child has not finished")
 		case m.AwaitsParent:
 			m.undoFinished("its parent")
 		}
@@ -132,7 +132,7 @@ func (m *Machine) Obey(control *recordv1.Row, epoch uint64) *recordv1.Refusal {
 
 // undoFinished begins the undos of a child that waits for its parent. "by" says who has asked for them.
 func (m *Machine) undoFinished(by string) {
-	m.Failure = Refuse(entity.SagaCancelled, by+" has undone the saga")
+	m.Failure = Refuse(model.SagaCancelled, by+" has undone the saga")
 	m.beginUndoing()
 }
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -79,12 +79,12 @@ func (m *Machine) checkUnanswered() {
 	for _, at := range Pending(m.Saga) {
 		switch over := m.reached(m.givesUpAt(at)) && m.givesUpAt(at) != Never; {
 		case over && isUnsent(at.Call):
-			m.record(at, Answer{State: recordv1.SagaCall_REFUSED, Refusal: Refuse(entity.RequestExpired, "the request was not executed by its timeout")})
+			m.record(at, Answer{State: recordv1.SagaCall_REFUSED, Refusal: Refuse(model.RequestExpired, "the request was not executed by its timeout")})
 		case over:
-			m.giveUp(at, Refuse(entity.RequestUnanswered, "the request was not answered by its timeout, so its outcome is unknown"))
+			m.giveUp(at, Refuse(model.RequestUnanswered, "the request was not answered by its timeout, so its outcome is unknown"))
 		case at.Call.GetState() == recordv1.SagaCall_UNKNOWN && m.request(at).GetUndoAnyway() && !IsHeldBack(at.Call):
 			// A recovery could finish the saga, and would leave the effect in place.
-			m.stop(Refuse(entity.RequestUnanswered, "the outcome of a request was unknown, so it was undone"))
+			m.stop(Refuse(model.RequestUnanswered, "the outcome of a request was unknown, so it was undone"))
 		}
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/actors/entity"
 	"writ/base/fieldtype"
+	"writ/base/model"
 	"writ/base/textutil"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -19,15 +19,15 @@ import (
 type check struct {
 	*Cluster
 	program  string
-	registry *entity.Registry
-	own      map[string]*entity.Definition
+	registry *model.Registry
+	own      map[string]*model.Definition
 	report   Report
 	bad      *nodev1.BadValues // see badValues
 }
 
 // Judge reports what would change if a program were deployed to the cluster. The program is an app's name, or
 // [Compiled]. The registry has its kinds, and may have those of other programs.
-func (c *Cluster) Judge(program string, registry *entity.Registry) (*Report, error) {
+func (c *Cluster) Judge(program string, registry *model.Registry) (*Report, error) {
 	run := &check{Cluster: new(*c), program: program, registry: registry, own: kindsOf(registry, program), report: Report{Changes: []Change{}, Partial: c.ListedPerShard > 0}}
 	run.takenKinds()
 	run.unchecked()
@@ -56,7 +56,7 @@ func (c *check) takenKinds() {
 }
 
 // taken says why the program cannot have a kind's name, or returns "".
-func (c *check) taken(def *entity.Definition) string {
+func (c *check) taken(def *model.Definition) string {
 	name := def.Name()
 	switch kind, owner := c.History.Kind(name); {
 	case c.program == Compiled && IsExample(def) && c.History.AppInPlaceOf(name) != "":
@@ -189,7 +189,7 @@ func (c *check) unfinishedJobs() {
 
 // unknownInCommand returns the path of a part of a job's command that the kind does not know. Unlike a timer, a
 // job cannot go on without it, because some of its entities have already executed the whole command.
-func unknownInCommand(def *entity.Definition, job *nodev1.JobSpec) (path string, found bool) {
+func unknownInCommand(def *model.Definition, job *nodev1.JobSpec) (path string, found bool) {
 	h := def.Command(string(job.GetCommand().MessageName()))
 	if h == nil {
 		return "", false
@@ -201,7 +201,7 @@ func unknownInCommand(def *entity.Definition, job *nodev1.JobSpec) (path string,
 	if err := fieldtype.Error(fieldtype.CheckInput(command)); err != nil {
 		return err.Error(), true
 	}
-	return entity.UnknownField(command)
+	return model.UnknownField(command)
 }
 
 // ownEvent reports whether the named event type is one that Writ handles itself, so that a kind needs no

@@ -8,9 +8,8 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
 	"writ/base/fieldtype"
+	"writ/base/model"
 )
 
 // effect says what a mismatch does to a message that is written with one copy of its type, and read with another.
@@ -126,15 +125,15 @@ func ProgramName(program string) string {
 }
 
 // DifferingCopies returns a warning for each message that the programs in a registry define differently.
-func DifferingCopies(registry *entity.Registry) (changes []Change) {
+func DifferingCopies(registry *model.Registry) (changes []Change) {
 	_, compiled := describeKinds(registry, Compiled)
 	copies := map[protoreflect.FullName]map[string]protoreflect.MessageDescriptor{} // by message and program
 	for def := range registry.All() {
-		for name, t := range entityext.Of(def).Messages {
+		for name, t := range def.Messages {
 			if copies[name] == nil {
 				copies[name] = map[string]protoreflect.MessageDescriptor{}
 			}
-			copies[name][entityext.Of(def).App] = t.Descriptor()
+			copies[name][def.App] = t.Descriptor()
 			if compiled[name] != nil {
 				copies[name][Compiled] = compiled[name]
 			}

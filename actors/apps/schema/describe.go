@@ -6,14 +6,13 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/apps/journal"
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 // DescribeAll describes the kinds of a registry, by name. It leaves out Writ's internal kinds.
-func DescribeAll(registry *entity.Registry) map[string]*nodev1.KindSchema {
+func DescribeAll(registry *model.Registry) map[string]*nodev1.KindSchema {
 	all := map[string]*nodev1.KindSchema{}
 	for _, kind := range registry.Kinds() {
 		if def := registry.Kind(kind); def != nil { // a deploy may have just removed it
@@ -24,7 +23,7 @@ func DescribeAll(registry *entity.Registry) map[string]*nodev1.KindSchema {
 }
 
 // Describe describes one kind.
-func Describe(def *entity.Definition) *nodev1.KindSchema {
+func Describe(def *model.Definition) *nodev1.KindSchema {
 	s := &nodev1.KindSchema{
 		State: string(proto.MessageName(def.NewState())), FormerStates: def.FormerStates(), Events: def.Events(),
 		Commands: replies(def.Commands(), def.Command), Queries: replies(def.Queries(), def.Query),
@@ -36,11 +35,11 @@ func Describe(def *entity.Definition) *nodev1.KindSchema {
 	return s
 }
 
-func options(def *entity.Definition) *nodev1.KindOptions {
+func options(def *model.Definition) *nodev1.KindOptions {
 	o := &nodev1.KindOptions{
 		Window: int64(def.Window()), IdleExpiry: int64(def.IdleExpiry()), PurgesDeleted: def.PurgesDeleted(),
 		Retentions: map[string]*nodev1.KindOptions_Retention{}, KeyNames: map[string]string{}, Tables: map[string]string{},
-		Sagas: map[string]*appv1.Saga{}, Requests: entityext.Of(def).Requests,
+		Sagas: map[string]*appv1.Saga{}, Requests: def.Requests,
 	}
 	for _, j := range def.Journals() {
 		o.Retentions[j.Name] = &nodev1.KindOptions_Retention{MaxAge: int64(j.MaxAge), MaxEntries: j.MaxEntries}
@@ -51,15 +50,15 @@ func options(def *entity.Definition) *nodev1.KindOptions {
 	for _, name := range def.Commands() {
 		o.KeyNames[name] = ""
 		if h := def.Command(name); !h.AtLeastOnce {
-			o.KeyNames[name] = entityext.Of(h).KeyName
+			o.KeyNames[name] = h.KeyName
 		}
-		if saga := entityext.Of(def.Command(name)).Saga; saga != nil {
+		if saga := def.Command(name).Saga; saga != nil {
 			o.Sagas[o.GetKeyNames()[name]] = saga
 		}
 	}
-	for name, t := range entityext.Of(def).Tables {
+	for name, t := range def.Tables {
 		o.Tables[name] = string(t.Descriptor().FullName())
-		for former := range entityext.Of(def).TableUpgrades[name] {
+		for former := range def.TableUpgrades[name] {
 			o.TableUpgrades = append(o.TableUpgrades, name+"/"+former)
 		}
 	}
@@ -69,7 +68,7 @@ func options(def *entity.Definition) *nodev1.KindOptions {
 
 // replies returns the message name of each handler's reply, by handler name. The value is "" for a handler
 // that chooses its reply's type at run time. Private handlers are left out.
-func replies(names []string, find func(string) *entity.Handler) map[string]string {
+func replies(names []string, find func(string) *model.Handler) map[string]string {
 	byName := map[string]string{}
 	for _, name := range names {
 		switch h := find(name); {

@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -27,7 +27,7 @@ func exampleState(kind string) string {
 func IsExampleName(kind string) bool { return exampleState(kind) != "" }
 
 // IsExample reports whether a kind is one of the examples.
-func IsExample(def *entity.Definition) bool {
+func IsExample(def *model.Definition) bool {
 	return IsExampleName(def.Name()) && string(proto.MessageName(def.NewState())) == exampleState(def.Name())
 }
 

@@ -12,9 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
 	"writ/base/fieldtype"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -82,10 +81,10 @@ func (h *History) Kind(name string) (kind *nodev1.KindHistory, program string) {
 }
 
 // kindsOf returns the definitions in a registry that belong to a program, by name.
-func kindsOf(registry *entity.Registry, program string) map[string]*entity.Definition {
-	own := map[string]*entity.Definition{}
+func kindsOf(registry *model.Registry, program string) map[string]*model.Definition {
+	own := map[string]*model.Definition{}
 	for _, name := range registry.Kinds() {
-		if def := registry.Kind(name); def != nil && entityext.Of(def).App == program {
+		if def := registry.Kind(name); def != nil && def.App == program {
 			own[name] = def
 		}
 	}
@@ -93,7 +92,7 @@ func kindsOf(registry *entity.Registry, program string) map[string]*entity.Defin
 }
 
 // Version describes the kinds in a registry that belong to a program, for [History.With].
-func Version(registry *entity.Registry, program string) (*nodev1.ProgramHistory, error) {
+func Version(registry *model.Registry, program string) (*nodev1.ProgramHistory, error) {
 	return newVersion(describeKinds(registry, program))
 }
 

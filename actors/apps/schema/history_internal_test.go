@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -23,7 +23,7 @@ func TestEvictionWarnsOnlyAppsWithoutAHistory(t *testing.T) {
 	}
 	warns := func(app string) bool {
 		t.Helper()
-		registry, _ := entity.NewRegistry()
+		registry, _ := model.NewRegistry()
 		report, err := (&Cluster{History: h}).Judge(app, registry)
 		return err != nil || strings.Contains(fmt.Sprint(report.Changes), "may go unnoticed")
 	}

@@ -8,17 +8,16 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 // kindDiff compares one kind in the new binary with that kind's deployed schema and stored data.
 type kindDiff struct {
 	diff
-	registry *entity.Registry
+	registry *model.Registry
 	cluster  *Cluster
-	def      *entity.Definition
+	def      *model.Definition
 	// history is nil if the kind is new. Even a new kind can have stored data, from before the history began.
 	history *nodev1.KindHistory
 	// old is the latest schema in the history, if the nodes report one.
@@ -40,7 +39,7 @@ func (k *kindDiff) compare() {
 
 // remedy returns the advice that applies to the kind, which is compiled or belongs to an app.
 func (k *kindDiff) remedy(compiled, app string) string {
-	if entityext.Of(k.def).App == Compiled {
+	if k.def.App == Compiled {
 		return compiled
 	}
 	return app
@@ -114,7 +113,7 @@ func (k *kindDiff) tables() {
 			switch is := declared[name]; {
 			// Report nothing if the type is unchanged, or if the loop above has already reported the change.
 			case is == message, is != "" && message == deployed[name], upgradesTable(k.next, name, message):
-			case is == "" && (deployed[name] != "" || entityext.Of(k.def).App != Compiled): // see removedTables
+			case is == "" && (deployed[name] != "" || k.def.App != Compiled): // see removedTables
 			case upgradesTable(k.old, name, message):
 				k.affect(true, Amount{Tables: n}, "it cannot read the entries of table %q that are stored as %s; keep the entity.UpgradeTable "+
 					`until "writ entities rewrite" has converted them`, name, message)
@@ -219,7 +218,7 @@ func keyNames(s *nodev1.KindSchema) map[string]string {
 // successor returns the full name of the command type in the new binary that would receive retries of the
 // given deployed command type, or "" if there is none. The two types can be in different proto packages,
 // because HTTP clients and the routes of sources name a command without its package.
-func successor(def *entity.Definition, deployed string) string {
+func successor(def *model.Definition, deployed string) string {
 	if h := def.Command(deployed); h != nil {
 		return string(h.Type.Descriptor().FullName())
 	}
@@ -250,7 +249,7 @@ func (k *kindDiff) commands() {
 		case is == "" && k.old.GetOptions() == nil:
 		case is == "":
 			k.add(true, "command %s becomes AtLeastOnce, so a retry executes it again", name)
-		case next != name && len(entityext.Of(k.def.Command(next)).FormerNames) == 0:
+		case next != name && len(k.def.Command(next).FormerNames) == 0:
 			k.add(true, "command %s moves to %s, so a retry with the same key executes it again; %s", name, next, k.formerName(was))
 		default:
 			k.add(true, "the keys of command %s are stored under %s and would be looked up under %s, so a retry executes it again; "+
@@ -268,7 +267,7 @@ func (k *kindDiff) renamedCommand(name, keyName string, known map[string]string)
 	}
 	for _, next := range k.def.Commands() {
 		h := k.def.Command(next)
-		if _, earlier := known[next]; earlier || old == nil || len(keyedAs(known, entityext.Of(h).KeyName)) > 0 {
+		if _, earlier := known[next]; earlier || old == nil || len(keyedAs(known, h.KeyName)) > 0 {
 			continue
 		}
 		if similar, same := resembles(old, h.Type.Descriptor()); similar {
@@ -315,7 +314,7 @@ func (k *kindDiff) handlers() {
 		}
 	}
 	for _, r := range k.old.GetOptions().GetRequests() {
-		if entityext.FindRequest(k.next.GetOptions().GetRequests(), r.GetKind(), r.GetCommand()) == nil {
+		if model.FindRequest(k.next.GetOptions().GetRequests(), r.GetKind(), r.GetCommand()) == nil {
 			k.add(false, "it no longer handles the answers of kind %q to %s; keep the handler until all such requests are answered", r.GetKind(), r.GetCommand())
 		}
 	}
@@ -326,7 +325,7 @@ func (k *kindDiff) handlers() {
 	}
 }
 
-func (k *kindDiff) handler(what, name, reply string, h *entity.Handler) {
+func (k *kindDiff) handler(what, name, reply string, h *model.Handler) {
 	switch {
 	case h == nil || h.Private():
 		k.add(false, "it no longer takes %s %s from clients; those that still send it are refused", what, name)

@@ -7,8 +7,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -24,9 +23,9 @@ func linkedMessage(name protoreflect.FullName) protoreflect.MessageDescriptor {
 
 // messageIn returns the descriptor of the named message type. It looks in the registry's apps first and then
 // in this binary, and returns nil if neither defines the type.
-func messageIn(registry *entity.Registry, name protoreflect.FullName) protoreflect.MessageDescriptor {
+func messageIn(registry *model.Registry, name protoreflect.FullName) protoreflect.MessageDescriptor {
 	if registry != nil {
-		if t := entityext.Of(registry).Load().Messages[name]; t != nil {
+		if t := registry.Load().Messages[name]; t != nil {
 			return t.Descriptor()
 		}
 	}
@@ -35,19 +34,19 @@ func messageIn(registry *entity.Registry, name protoreflect.FullName) protorefle
 
 // storedMessages returns the messages of a kind's states, tables, journals, timers, events, stored replies and
 // calls to sinks, without those of their fields.
-func storedMessages(registry *entity.Registry, def *entity.Definition) messageSet {
+func storedMessages(registry *model.Registry, def *model.Definition) messageSet {
 	all := encodedMessages(registry, def)
 	all.addNamed(registry, def, def.SinkMessages()...)
 	return all
 }
 
 // encodedMessages is like storedMessages, but leaves out the replies that sinks store as JSON.
-func encodedMessages(registry *entity.Registry, def *entity.Definition) messageSet {
-	types := slices.Collect(maps.Values(entityext.Of(def).Tables))
+func encodedMessages(registry *model.Registry, def *model.Definition) messageSet {
+	types := slices.Collect(maps.Values(def.Tables))
 	for _, j := range def.Journals() {
 		types = append(types, j.Type)
 	}
-	for _, upgrades := range entityext.Of(def).TableUpgrades {
+	for _, upgrades := range def.TableUpgrades {
 		for _, u := range upgrades {
 			types = append(types, u.From)
 		}
@@ -66,9 +65,9 @@ func encodedMessages(registry *entity.Registry, def *entity.Definition) messageS
 		}
 	}
 	all.addNamed(registry, def, def.FormerStates()...)
-	all.addNamed(registry, def, entityext.Of(def).FunctionReplies...)
+	all.addNamed(registry, def, def.FunctionReplies...)
 	for _, name := range def.Commands() {
-		for _, step := range entityext.Of(def.Command(name)).Saga.GetSteps() {
+		for _, step := range def.Command(name).Saga.GetSteps() {
 			switch role := step.GetRole(); {
 			case step.GetInput() != "":
 				all.addNamed(registry, def, step.GetInput())
@@ -77,7 +76,7 @@ func encodedMessages(registry *entity.Registry, def *entity.Definition) messageS
 			}
 		}
 	}
-	for _, r := range entityext.Of(def).Requests {
+	for _, r := range def.Requests {
 		all.addNamed(registry, def, r.GetCommand(), r.GetReply())
 	}
 	for requestAndReply := range slices.Chunk(def.SinkMessages(), 2) {
@@ -87,8 +86,8 @@ func encodedMessages(registry *entity.Registry, def *entity.Definition) messageS
 }
 
 // addNamed adds messages as a kind's program defines them, without those of their fields.
-func (s messageSet) addNamed(registry *entity.Registry, def *entity.Definition, names ...string) {
-	if entityext.Of(def).App == Compiled {
+func (s messageSet) addNamed(registry *model.Registry, def *model.Definition, names ...string) {
+	if def.App == Compiled {
 		registry = nil
 	}
 	for _, name := range names {
@@ -113,9 +112,9 @@ func HandlesAnswers(h *nodev1.SchemaHistory, kind string) bool {
 
 // describeKinds describes the kinds in a registry that belong to a program. It also returns all messages in the
 // files that define what they store, and their queries. For an app, the registry must have no other app.
-func describeKinds(registry *entity.Registry, program string) (map[string]*nodev1.KindHistory, messageSet) {
+func describeKinds(registry *model.Registry, program string) (map[string]*nodev1.KindHistory, messageSet) {
 	kinds, all := map[string]*nodev1.KindHistory{}, messageSet{}
-	for _, t := range entityext.Of(registry).Load().Messages {
+	for _, t := range registry.Load().Messages {
 		if program != Compiled {
 			all.add(t.Descriptor())
 		}

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/actors/entity"
 	"writ/base/fieldtype"
+	"writ/base/model"
 )
 
 // Message returns a message with every field that it has had, as the program of a kind defines it, or nil. If the
@@ -84,7 +84,7 @@ func (h *History) DropRemoved(kind, emitter string, m proto.Message) bool {
 			}
 		}
 	})
-	_, unknown := entity.DropReserved(known)
+	_, unknown := model.DropReserved(known)
 	return !unknown
 }
 

@@ -8,18 +8,17 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
 	"writ/base/fieldtype"
+	"writ/base/model"
 )
 
 // FullRequests describes, for each request that a program's kinds declare for a sink, what a full request has that other
 // events lack. It leaves out the requests for which unaffected returns true.
-func FullRequests(registry *entity.Registry, program string, unaffected func(kind string, r entityext.SinkRequest) bool) []Change {
+func FullRequests(registry *model.Registry, program string, unaffected func(kind string, r model.SinkRequest) bool) []Change {
 	var report Report
 	for kind, def := range kindsOf(registry, program) {
-		for r := range entityext.Of(def).SinkReplies {
-			t, err := entityext.Of(registry).Types(kind).FindMessageByName(protoreflect.FullName(r.Type))
+		for r := range def.SinkReplies {
+			t, err := registry.Types(kind).FindMessageByName(protoreflect.FullName(r.Type))
 			if err != nil || r.Type == "writ.sink.v1.Request" || unaffected(kind, r) {
 				continue
 			}
@@ -42,8 +41,8 @@ func FullRequests(registry *entity.Registry, program string, unaffected func(kin
 
 // CompiledRequests describes how full requests change what the compiled kinds send to the given sinks. Their handlers can
 // also emit messages that they do not declare, of which only the possibility can be named.
-func CompiledRequests(registry *entity.Registry, sinks []string) []Change {
-	changes := FullRequests(registry, Compiled, func(string, entityext.SinkRequest) bool { return false })
+func CompiledRequests(registry *model.Registry, sinks []string) []Change {
+	changes := FullRequests(registry, Compiled, func(string, model.SinkRequest) bool { return false })
 	if len(kindsOf(registry, Compiled)) == 0 {
 		return changes
 	}

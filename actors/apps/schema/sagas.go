@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/base/entityext"
+	"writ/base/model"
 	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -42,7 +42,7 @@ func (c *check) sagas() {
 			var steps []string
 			for _, step := range was.GetSteps() {
 				if step.GetRole() < appv1.Step_UNDONE { // no saga refers to it by name
-					steps = append(steps, entityext.OriginalName(step))
+					steps = append(steps, model.OriginalName(step))
 				}
 			}
 			for _, text := range c.brokenSteps(kind, command, steps) {
@@ -77,20 +77,20 @@ const keepForSagas = "keep it until the sagas that need it have ended"
 // brokenSteps returns why the new version could not run the steps of a saga, which are given by their original names.
 func (c *check) brokenSteps(kind, command string, steps []string) (texts []string) {
 	def := c.registry.Kind(kind)
-	if def == nil || def.Command(command) == nil || entityext.Of(def.Command(command)).Saga == nil {
+	if def == nil || def.Command(command) == nil || def.Command(command).Saga == nil {
 		return []string{"it is not in this version; " + keepForSagas}
 	}
 	history, _ := c.History.Kind(kind)
-	deployed, next := history.GetSchema().GetOptions().GetSagas()[command], entityext.Of(def.Command(command)).Saga
+	deployed, next := history.GetSchema().GetOptions().GetSagas()[command], def.Command(command).Saga
 	for _, name := range steps {
 		add := func(format string, args ...any) {
 			texts = append(texts, fmt.Sprintf("step %q ", name)+fmt.Sprintf(format, args...))
 		}
-		switch was, is := entityext.FindStep(deployed, name), entityext.FindStep(next, name); {
+		switch was, is := model.FindStep(deployed, name), model.FindStep(next, name); {
 		case is == nil:
 			add("is not in this version; %s, or list it as the first former name of its successor", keepForSagas)
-		case entityext.OriginalName(is) != name:
-			add("would be stored as %q, so its signals and keys would change; make %q its first former name", entityext.OriginalName(is), name)
+		case model.OriginalName(is) != name:
+			add("would be stored as %q, so its signals and keys would change; make %q its first former name", model.OriginalName(is), name)
 		case was == nil:
 		case was.GetRole() != is.GetRole():
 			add("changes its role from %s to %s; %s, and add a new step", strings.ToLower(was.GetRole().String()), strings.ToLower(is.GetRole().String()), keepForSagas)
@@ -103,7 +103,7 @@ func (c *check) brokenSteps(kind, command string, steps []string) (texts []strin
 
 // takes reports whether a handler with the given input can be called with a message.
 func takes(input, message string) bool {
-	_, err := entityext.ReplyAs(input, message, nil)
+	_, err := model.ReplyAs(input, message, nil)
 	return err == nil
 }
 
@@ -113,7 +113,7 @@ func (c *check) brokenRequest(kind, request string) string {
 	history, _ := c.History.Kind(to)
 	def := c.registry.Kind(to)
 	if def == nil && (history == nil || history.GetRemoved()) {
-		if own := c.own[kind]; own != nil && history == nil && entityext.Of(own).SinkReplies[entityext.SinkRequest{Sink: to, Type: message}] == "" {
+		if own := c.own[kind]; own != nil && history == nil && own.SinkReplies[model.SinkRequest{Sink: to, Type: message}] == "" {
 			return fmt.Sprintf("its request %s to sink %q is not declared in this version; %s", message, to, keepForSagas)
 		}
 		return ""
@@ -128,9 +128,9 @@ func (c *check) brokenRequest(kind, request string) string {
 		return fmt.Sprintf("kind %q does not handle its request or undo %s; %s", to, message, keepForSagas)
 	}
 	switch h, reply := def.Command(message), history.GetSchema().GetCommands()[message]; {
-	case h.Private() && !slices.Contains(entityext.Of(h).RequestedBy, kind):
+	case h.Private() && !slices.Contains(h.RequestedBy, kind):
 		return fmt.Sprintf("command %s of kind %q is private, and would refuse its request or undo; let kind %q request it", message, to, kind)
-	case h.Reply != nil && reply != entityext.NoInput && !takes(reply, string(h.Reply.Descriptor().FullName())):
+	case h.Reply != nil && reply != model.NoInput && !takes(reply, string(h.Reply.Descriptor().FullName())):
 		return fmt.Sprintf("the reply to its request %s is no longer a %s; %s", message, reply, keepForSagas)
 	}
 	return ""

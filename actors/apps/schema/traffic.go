@@ -8,8 +8,7 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -17,21 +16,21 @@ import (
 // all the messages. It is therefore assumed to send each message of which both sides have a copy.
 type sender struct {
 	program string
-	kinds   []*entity.Definition
+	kinds   []*model.Definition
 	// requests holds the commands whose answers its kinds handle, by their destination.
 	requests map[string][]string
 }
 
-func sendersIn(registry *entity.Registry) map[string]*sender {
+func sendersIn(registry *model.Registry) map[string]*sender {
 	all := map[string]*sender{}
 	for def := range registry.All() {
-		program := entityext.Of(def).App
+		program := def.App
 		if all[program] == nil {
 			all[program] = &sender{program: program, requests: map[string][]string{}}
 		}
 		s := all[program]
 		s.kinds = append(s.kinds, def)
-		for _, r := range entityext.Of(def).Requests {
+		for _, r := range def.Requests {
 			s.requests[r.GetKind()] = append(s.requests[r.GetKind()], r.GetCommand())
 		}
 	}
@@ -43,17 +42,17 @@ const everyKind = "*"
 
 // named returns the destinations that the program's manifest names.
 func (s *sender) named() []string {
-	return slices.DeleteFunc(slices.Clone(entityext.Of(s.kinds[0]).EmitsTo), func(kind string) bool { return kind == everyKind })
+	return slices.DeleteFunc(slices.Clone(s.kinds[0].EmitsTo), func(kind string) bool { return kind == everyKind })
 }
 
 // sendsToAll reports whether the program may send to any kind.
 func (s *sender) sendsToAll() bool {
-	return s.program == Compiled || slices.Contains(entityext.Of(s.kinds[0]).EmitsTo, everyKind)
+	return s.program == Compiled || slices.Contains(s.kinds[0].EmitsTo, everyKind)
 }
 
 // copyOf returns the program's copy of a message, or nil.
 func (s *sender) copyOf(name string) protoreflect.MessageDescriptor {
-	if t := entityext.Of(s.kinds[0]).Messages[protoreflect.FullName(name)]; t != nil {
+	if t := s.kinds[0].Messages[protoreflect.FullName(name)]; t != nil {
 		return t.Descriptor()
 	}
 	if s.program != Compiled || strings.HasPrefix(name, "writ.") || strings.HasPrefix(name, "google.") { // every binary has those
@@ -64,7 +63,7 @@ func (s *sender) copyOf(name string) protoreflect.MessageDescriptor {
 
 // CheckTraffic warns of the messages that a program and the others may send each other, and that their receiver
 // would refuse or misread. The registry has all programs' kinds, and the history ends before the program's change.
-func (h *History) CheckTraffic(program string, registry *entity.Registry, sinks map[string]*nodev1.Definition) (changes []Change) {
+func (h *History) CheckTraffic(program string, registry *model.Registry, sinks map[string]*nodev1.Definition) (changes []Change) {
 	for _, from := range sendersIn(registry) {
 		destinations := from.named()
 		if from.sendsToAll() {
@@ -72,12 +71,12 @@ func (h *History) CheckTraffic(program string, registry *entity.Registry, sinks 
 			destinations = slices.AppendSeq(destinations, maps.Keys(h.program(program).GetKinds()))
 		}
 		slices.Sort(destinations)
-		var receivers []*entity.Definition
+		var receivers []*model.Definition
 		for _, kind := range slices.Compact(destinations) {
 			l := &link{subject: "kind " + kind, history: h, program: program, from: from, kind: kind, def: registry.Kind(kind)}
 			l.was, l.to = h.Kind(kind)
 			if l.def != nil {
-				l.to = entityext.Of(l.def).App
+				l.to = l.def.App
 				receivers = append(receivers, l.def)
 			}
 			isSink := sinks[kind] != nil || registry.Sinks()[kind] != ""
@@ -94,7 +93,7 @@ func (h *History) CheckTraffic(program string, registry *entity.Registry, sinks 
 }
 
 // unhandled warns of an app's new messages that neither its own kinds nor their receivers use.
-func (h *History) unhandled(from *sender, registry *entity.Registry, receivers []*entity.Definition) (changes []Change) {
+func (h *History) unhandled(from *sender, registry *model.Registry, receivers []*model.Definition) (changes []Change) {
 	if h.Fingerprint(from.program) == 0 { // all are new, including the unused ones in a shared file
 		return nil
 	}
@@ -106,12 +105,12 @@ func (h *History) unhandled(from *sender, registry *entity.Registry, receivers [
 		}
 	}
 	for _, def := range receivers {
-		names = append(names, fmt.Sprintf("kind %s of %s", def.Name(), ProgramName(entityext.Of(def).App)))
+		names = append(names, fmt.Sprintf("kind %s of %s", def.Name(), ProgramName(def.App)))
 	}
 	if from.sendsToAll() {
 		names = []string{"any kind"}
 	}
-	own, inFields := entityext.Of(from.kinds[0]).Messages, messageSet{}
+	own, inFields := from.kinds[0].Messages, messageSet{}
 	for _, t := range own {
 		for i := range t.Descriptor().Fields().Len() {
 			inFields.add(t.Descriptor().Fields().Get(i).Message())
@@ -137,7 +136,7 @@ type link struct {
 	kind        string
 	// was is the kind before the change, and def after it. Either may be nil.
 	was *nodev1.KindHistory
-	def *entity.Definition
+	def *model.Definition
 }
 
 func (l *link) check() {
@@ -163,7 +162,7 @@ func (l *link) check() {
 	}
 	slices.Sort(sent)
 	for _, name := range slices.Compact(sent) {
-		handlers := slices.DeleteFunc([]*entity.Handler{l.def.Event(name), l.def.Command(name), l.def.Query(name)}, func(h *entity.Handler) bool { return h == nil })
+		handlers := slices.DeleteFunc([]*model.Handler{l.def.Event(name), l.def.Command(name), l.def.Query(name)}, func(h *model.Handler) bool { return h == nil })
 		if len(handlers) == 0 {
 			l.add(false, "%s may send it %s, which %s would not handle", from, name, to).advise("%s", l.order(l.from.program, l.to))
 		}
@@ -175,11 +174,11 @@ func (l *link) check() {
 }
 
 // request checks that the sender may still make a request, and can read its reply.
-func (l *link) request(name string, h *entity.Handler) {
+func (l *link) request(name string, h *model.Handler) {
 	from := ProgramName(l.from.program)
 	deployed, wasPublic := l.was.GetSchema().GetCommands()[name]
-	allowed := slices.ContainsFunc(l.from.kinds, func(def *entity.Definition) bool { return slices.Contains(entityext.Of(h).RequestedBy, def.Name()) })
-	if h.Private() && !allowed && (wasPublic || len(entityext.Of(h).RequestedBy) > 0 || slices.Contains(l.from.requests[l.kind], name)) {
+	allowed := slices.ContainsFunc(l.from.kinds, func(def *model.Definition) bool { return slices.Contains(h.RequestedBy, def.Name()) })
+	if h.Private() && !allowed && (wasPublic || len(h.RequestedBy) > 0 || slices.Contains(l.from.requests[l.kind], name)) {
 		l.add(false, "%s may request %s, which is private in %s", from, name, ProgramName(l.to)).advise("first let its kind request the command")
 	}
 	if h.Reply == nil {

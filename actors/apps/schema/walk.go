@@ -3,8 +3,8 @@ package schema
 import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/actors/entity"
 	"writ/base/fieldtype"
+	"writ/base/model"
 )
 
 // schemaWalk recursively compares deployed messages with new ones, including the message and enum types of
@@ -61,7 +61,7 @@ func (w *schemaWalk) message(old, next protoreflect.MessageDescriptor) {
 
 // removed records a change for each deployed message that the registry lacks, unless a message of another
 // name replaces it.
-func (w *schemaWalk) removed(registry *entity.Registry, deployed messageSet) {
+func (w *schemaWalk) removed(registry *model.Registry, deployed messageSet) {
 	compared := map[protoreflect.FullName]bool{}
 	for pair := range w.seen {
 		compared[pair[0]] = true

@@ -20,10 +20,9 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"writ/actors/entity"
 	"writ/base/commandjson"
-	"writ/base/entityext"
 	"writ/base/fieldtype"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -44,9 +43,8 @@ type Types struct {
 }
 
 // TypesOf returns the types of a kind's stored messages on a node.
-func TypesOf(registry *entity.Registry, kind string) Types {
-	kinds := entityext.Of(registry)
-	return Types{Types: kinds.Types(kind), History: kinds.History, Kind: kind}
+func TypesOf(registry *model.Registry, kind string) Types {
+	return Types{Types: registry.Types(kind), History: registry.History, Kind: kind}
 }
 
 // KindOf returns the kind that defines the messages in an event of a lane. That is its emitter, unless Writ has
@@ -103,7 +101,7 @@ func (t Types) losesFault(name string, fields *commandjson.Value, command *anypb
 	if err != nil {
 		return false
 	}
-	_, refused := entity.UnknownField(m)
+	_, refused := model.UnknownField(m)
 	return !refused
 }
 

@@ -10,13 +10,12 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/apps/saga"
-	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
 	"writ/actors/internal/purge"
 	"writ/actors/internal/relay"
 	"writ/actors/internal/timerqueue"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/protoref"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
@@ -34,10 +33,10 @@ type activation struct {
 	backlog    *relay.Backlog
 	supervisor Supervisor
 	usage      *Usage
-	ref        entity.Ref
-	name       *recordv1.Ref                           // a.ref in protobuf form, shared by the entity's records
-	def        *entity.Definition                      // nil if the kind is not defined on this node
-	kinds      *entityext.Snapshot[*entity.Definition] // all kinds, as of the last check whether a deploy changed a.def
+	ref        model.Ref
+	name       *recordv1.Ref     // a.ref in protobuf form, shared by the entity's records
+	def        *model.Definition // nil if the kind is not defined on this node
+	kinds      *model.Snapshot   // all kinds, as of the last check whether a deploy changed a.def
 	self       *actor.PID
 
 	// loaded is set while the entity's state is in memory. The first call loads it. stateSize is the state's
@@ -72,7 +71,7 @@ type activation struct {
 	workerName  string // the worker that ran it, if any
 	stepName    string // set if that was a step of a saga, other than its first
 	// workerResult is that handler's result. It is kept only during its call, because it holds a whole frame.
-	workerResult entityext.WorkerResult
+	workerResult model.WorkerResult
 
 	failure error // error of the first record that failed
 	loadErr error // reason why the state could not be read
@@ -111,9 +110,9 @@ const (
 // New returns the actor of the given entity for one term. The actor keeps *usage up to date for the shard
 // actor.
 func New(
-	n *Node, s *Shard, leadership config.Leadership, backlog *relay.Backlog, ref entity.Ref, usage *Usage, supervisor Supervisor,
+	n *Node, s *Shard, leadership config.Leadership, backlog *relay.Backlog, ref model.Ref, usage *Usage, supervisor Supervisor,
 ) actor.Actor {
-	kinds := entityext.Of(n.cfg.Registry).Load()
+	kinds := n.cfg.Registry.Load()
 	a := &activation{
 		node: n, cfg: n.cfg, shard: s, leadership: leadership, supervisor: supervisor, usage: usage,
 		ref: ref, name: protoref.Of(ref), kinds: kinds, def: kinds.Kinds[ref.Kind],
@@ -134,7 +133,7 @@ func (a *activation) Receive(c actor.Context) {
 				slog.String("stack", string(debug.Stack())))
 			if call := a.scheduler.running; call != nil {
 				a.scheduler.running = nil
-				call.Refuse(entity.Errorf(entity.OutcomeUnknown,
+				call.Refuse(model.Errorf(model.OutcomeUnknown,
 					"the node failed while it worked on the call: retry with the same key"))
 			}
 			a.proposeShared()
@@ -286,7 +285,7 @@ func unloadable(size int64) int64 {
 }
 
 // decodeState returns the state in an entity's record. Both def and rec may be nil.
-func decodeState(def *entity.Definition, rec *recordv1.EntityRecord) (snapshot, error) {
+func decodeState(def *model.Definition, rec *recordv1.EntityRecord) (snapshot, error) {
 	s := snapshot{version: rec.GetVersion()}
 	if def == nil {
 		return s, nil
@@ -304,14 +303,14 @@ func decodeState(def *entity.Definition, rec *recordv1.EntityRecord) (snapshot, 
 // errUnread returns the error for a call whose entity cannot be read from the store. The error lets the
 // caller retry, because the read may succeed on another node, which has a different disk and may run another
 // version of the kind.
-func (n *Node) errUnread(err error) *entity.Error {
-	if sealed, ok := errors.AsType[*entity.Error](err); ok && shardmap.IsSealed(sealed) {
+func (n *Node) errUnread(err error) *model.Error {
+	if sealed, ok := errors.AsType[*model.Error](err); ok && shardmap.IsSealed(sealed) {
 		return sealed // the shard has split, so the caller retries on a child shard
 	}
-	if other, ok := errors.AsType[*entity.OtherStateError](err); ok {
-		return entity.Errorf(entity.NotExecuted, "the entity could not be read on node %s: %v", n.cfg.Node, other)
+	if other, ok := errors.AsType[*model.OtherStateError](err); ok {
+		return model.Errorf(model.NotExecuted, "the entity could not be read on node %s: %v", n.cfg.Node, other)
 	}
-	return entity.Errorf(entity.NotExecuted,
+	return model.Errorf(model.NotExecuted,
 		"the entity could not be read: retry with the same key; the log of node %s says why", n.cfg.Node)
 }
 

@@ -1,21 +1,20 @@
 package activation
 
 import (
-	"writ/actors/entity"
 	"writ/actors/internal/admission"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/record"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
 // deadlineHandler returns the handler that the kind has defined for the deadline of the pending reply that
 // the timer represents. It returns nil if there is no such handler, or if the timer is an ordinary one.
-func (a *activation) deadlineHandler(timer *recordv1.Timer) *entity.Handler {
+func (a *activation) deadlineHandler(timer *recordv1.Timer) *model.Handler {
 	if record.RoleOf("", timer) != record.PendingReply || a.def == nil {
 		return nil
 	}
 	if command := a.def.Command(timer.GetMessage().GetType()); command != nil {
-		return entityext.Of(command).Deadline
+		return command.Deadline
 	}
 	return nil
 }
@@ -24,7 +23,7 @@ func (a *activation) deadlineHandler(timer *recordv1.Timer) *entity.Handler {
 // reply in the same commit. If the handler fails, the reply stays pending and its timer is retried like any
 // other. If the reply were completed despite the failure, the handler's compensating actions would never
 // happen.
-func (t *timers) fireDeadline(c *admission.Call, h *entity.Handler, fired *firedTimer) {
+func (t *timers) fireDeadline(c *admission.Call, h *model.Handler, fired *firedTimer) {
 	a, d := t.a, t.decisionOf(fired)
 	d.from.awaited = &recordv1.Awaited{Kind: a.ref.Kind, Id: a.ref.ID, Timer: fired.name, Deadline: fired.timer.GetDue()}
 	err := a.invoke(&d, invocation{
@@ -52,8 +51,8 @@ func (d *decision) expiring() namedReply {
 
 // timeOut completes a reply that has reached its deadline, with its fallback or with REPLY_TIMEOUT.
 func (rs *replies) timeOut(d *decision, r namedReply) error {
-	return rs.fallBack(d, r, ReplyByDeadline, &entity.Rejection{
-		Code: entity.FailedPrecondition, Reason: entity.ReplyTimeout,
+	return rs.fallBack(d, r, ReplyByDeadline, &model.Rejection{
+		Code: model.FailedPrecondition, Reason: model.ReplyTimeout,
 		Message: "the reply was not ready by its deadline; the work that the command began may still take effect",
 	})
 }

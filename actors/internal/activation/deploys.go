@@ -3,8 +3,7 @@ package activation
 import (
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 )
 
 // redefined reports whether a deploy has added, changed or removed the entity's kind since the activation
@@ -12,7 +11,7 @@ import (
 // and compares the two. Comparing with the activation's own definition (a.def) would not work for a sink,
 // whose definition is never in the registry.
 func (a *activation) redefined() bool {
-	kinds := entityext.Of(a.cfg.Registry).Load()
+	kinds := a.cfg.Registry.Load()
 	if kinds != a.kinds && kinds.Kinds[a.ref.Kind] == a.kinds.Kinds[a.ref.Kind] {
 		a.kinds = kinds
 	}
@@ -20,16 +19,16 @@ func (a *activation) redefined() bool {
 }
 
 // errRedefined returns the error for a call whose kind was changed by a deploy after the call was decoded.
-func errRedefined(def *entity.Definition) error {
-	return entity.Errorf(entity.NotExecuted, "a deploy has just changed the kind %q: retry with the same key", def.Name())
+func errRedefined(def *model.Definition) error {
+	return model.Errorf(model.NotExecuted, "a deploy has just changed the kind %q: retry with the same key", def.Name())
 }
 
 // unlessOutdated returns the given refusal if def is still the kind's current definition. Otherwise it
 // returns NOT_EXECUTED, so that the client retries. A refusal based on an outdated definition could be wrong:
 // an earlier leader may have executed the call under a newer version of the app.
-func (n *Node) unlessOutdated(def *entity.Definition, refusal error) error {
-	catchUp := entityext.Of(n.cfg.Registry).CatchUp
-	if entityext.Of(def).App == "" || catchUp == nil {
+func (n *Node) unlessOutdated(def *model.Definition, refusal error) error {
+	catchUp := n.cfg.Registry.CatchUp
+	if def.App == "" || catchUp == nil {
 		return refusal
 	}
 	if err := catchUp(); err != nil {
@@ -42,13 +41,13 @@ func (n *Node) unlessOutdated(def *entity.Definition, refusal error) error {
 }
 
 // dropRemoved drops the fields that a deploy has removed from a stored message, and returns the path of a field
-// that the kind does not know, or "". See [entityext.Registry.DropRemovedFrom].
+// that the kind does not know, or "". See [model.Registry.DropRemovedFrom].
 func (a *activation) dropRemoved(emitter string, m proto.Message, caughtUp *bool) (unknown string, _ error) {
-	path, found := entity.DropReserved(m)
+	path, found := model.DropReserved(m)
 	if !found {
 		return "", nil
 	}
-	if known, err := entityext.Of(a.cfg.Registry).DropRemovedFrom(a.ref.Kind, emitter, m, caughtUp); known || err != nil {
+	if known, err := a.cfg.Registry.DropRemovedFrom(a.ref.Kind, emitter, m, caughtUp); known || err != nil {
 		return "", err
 	}
 	return path, nil
@@ -56,15 +55,15 @@ func (a *activation) dropRemoved(emitter string, m proto.Message, caughtUp *bool
 
 // withoutRemoved is like dropRemoved for an encoded command. It returns the command unchanged if it has
 // anything else that the kind does not know.
-func (a *activation) withoutRemoved(h *entity.Handler, data []byte, caughtUp *bool) ([]byte, error) {
+func (a *activation) withoutRemoved(h *model.Handler, data []byte, caughtUp *bool) ([]byte, error) {
 	m := h.Type.New().Interface()
 	if proto.Unmarshal(data, m) != nil {
 		return data, nil //nolint:nilerr // the reader of the command reports it
 	}
-	if _, found := entity.DropReserved(m); !found {
+	if _, found := model.DropReserved(m); !found {
 		return data, nil
 	}
-	if known, err := entityext.Of(a.cfg.Registry).DropRemoved(a.ref.Kind, m, caughtUp); !known {
+	if known, err := a.cfg.Registry.DropRemoved(a.ref.Kind, m, caughtUp); !known {
 		return data, err
 	}
 	return proto.Marshal(m)

@@ -11,12 +11,12 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
 	"writ/actors/internal/small"
 	"writ/actors/sink"
 	"writ/base/fault/boundary"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/base/syncutil"
 	nodev1 "writ/proto/writ/node/v1"
@@ -37,7 +37,7 @@ import (
 type directCalls struct {
 	a *activation
 	// unshared holds the calls without a result whose lanes the relay has not been told of, by destination.
-	unshared small.Map[entity.Ref, *directCall]
+	unshared small.Map[model.Ref, *directCall]
 	// open counts this activation's calls whose results it has not seen.
 	open int
 }
@@ -53,7 +53,7 @@ type directCall struct {
 	result *recordv1.DirectAttempt
 }
 
-func (dc *directCall) to() entity.Ref { return protoref.Entity(dc.row.GetDestination()) }
+func (dc *directCall) to() model.Ref { return protoref.Entity(dc.row.GetDestination()) }
 
 // begin records a direct attempt in each event of a composed decision that can have one. The attempts start when the
 // proposal is committed.
@@ -125,7 +125,7 @@ func (ds *directCalls) heldBack(event *recordv1.Row) error {
 }
 
 // share notes that the relay is about to learn of a lane. A direct call in it must then end through a delivery.
-func (ds *directCalls) share(to entity.Ref) { ds.unshared.Delete(to) }
+func (ds *directCalls) share(to model.Ref) { ds.unshared.Delete(to) }
 
 // isRunning reports whether an event waits for the result of its direct attempt.
 func isRunning(event *recordv1.Row) bool { return event.GetDirect().GetStarted() != nil }

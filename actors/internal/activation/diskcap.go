@@ -5,8 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 )
 
 // keyCost is the approximate number of bytes that storing one command's key takes.
@@ -17,7 +16,7 @@ const keyCost = 512
 // The check runs after the handler, because the handler's result d shows whether space is freed.
 func (cmds *commands) checkDiskCap(d *decision) error {
 	// The record of the jobs is exempt, because a job removes tenants, and must be cancellable.
-	if cmds.a.cfg.DiskCapped == nil || cmds.a.ref.Kind == entityext.JobsKind {
+	if cmds.a.cfg.DiskCapped == nil || cmds.a.ref.Kind == model.JobsKind {
 		return nil
 	}
 	err := cmds.a.cfg.DiskCapped()
@@ -32,7 +31,7 @@ func (cmds *commands) frees(d *decision) bool {
 	if d.deleted {
 		return cmds.a.current.version > 0
 	}
-	if len(d.emitted) > 0 || slices.ContainsFunc(d.entries, func(e *entity.Entry) bool { return e.Type != "" }) {
+	if len(d.emitted) > 0 || slices.ContainsFunc(d.entries, func(e *model.Entry) bool { return e.Type != "" }) {
 		return false
 	}
 	freed := proto.Size(cmds.a.current.state) - proto.Size(d.state)

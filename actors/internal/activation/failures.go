@@ -6,9 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"writ/actors/entity"
 	"writ/actors/internal/config"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/observe"
 	"writ/base/problem"
 	writv1 "writ/proto/writ/v1"
@@ -34,22 +33,22 @@ type failureRun struct {
 	first, last time.Time
 	count       uint64
 	// These fields describe the last failure.
-	ref          entity.Ref
+	ref          model.Ref
 	message, how string
 }
 
 // describePanic describes a recovered panic. Call it in the deferred function, where the stack still shows its origin.
-func describePanic(ctx *entity.Context, recovered any) observe.FailureCause {
+func describePanic(ctx *model.Run, recovered any) observe.FailureCause {
 	cause, inWorker := recovered.(observe.FailureCause)
 	if !inWorker {
 		cause = observe.FailureCause{Message: fmt.Sprint(recovered), Stack: string(debug.Stack())}
 	}
-	cause.Worker = entityext.Of(ctx).Worker
+	cause.Worker = ctx.Env().Worker
 	return cause
 }
 
 // noteFailure records that a handler has failed. how is as in handlerError.
-func (n *Node) noteFailure(ref entity.Ref, code observe.FailedCode, how string, cause observe.FailureCause) {
+func (n *Node) noteFailure(ref model.Ref, code observe.FailedCode, how string, cause observe.FailureCause) {
 	n.cfg.Failures.Add(ref, code, cause)
 	n.cfg.Metrics.Add(config.HandlerFailures, ref.Kind, 1)
 	if cause.Worker != "" {

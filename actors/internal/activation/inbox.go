@@ -9,12 +9,12 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
 	"writ/actors/internal/purge"
 	"writ/base/fault"
 	"writ/base/fault/boundary"
+	"writ/base/model"
 	"writ/base/observe"
 	"writ/base/protoref"
 	"writ/base/record"
@@ -26,13 +26,13 @@ import (
 // inbox is the part of an activation that applies incoming events, once each and in lane order.
 type inbox struct {
 	a       *activation
-	sources map[entity.Ref]*inboundLane // the lanes that have events in commits in flight, by emitter
+	sources map[model.Ref]*inboundLane // the lanes that have events in commits in flight, by emitter
 }
 
 // Delivery holds consecutive events of one lane, on their way to the destination's activation. It travels in
 // the Work field of an admission.Call.
 type Delivery struct {
-	source entity.Ref
+	source model.Ref
 	events []*recordv1.Row
 	stamp  []byte
 	opens  bool // set if the delivery starts a lane; the stamp is then stored with the lane's first applied mark
@@ -52,25 +52,25 @@ type Delivery struct {
 func (n *Node) OpenDelivery(c *admission.Call, req *nodev1.DeliverRequest) error {
 	events := req.GetRows()
 	if len(events) == 0 {
-		return entity.Errorf(entity.Invalid, "the delivery has no events")
+		return model.Errorf(model.Invalid, "the delivery has no events")
 	}
 	source, destination := protoref.Entity(events[0].GetSource()), protoref.Entity(events[0].GetDestination())
 	for i, event := range events {
 		if protoref.Entity(event.GetSource()) != source || protoref.Entity(event.GetDestination()) != destination {
-			return entity.Errorf(entity.Invalid, "the delivery has events of more than one lane")
+			return model.Errorf(model.Invalid, "the delivery has events of more than one lane")
 		}
 		if event.GetLaneSequence() != events[0].GetLaneSequence()+uint64(i) || event.GetLaneSequence() == 0 {
-			return entity.Errorf(entity.Invalid, "the events of the delivery are not consecutive")
+			return model.Errorf(model.Invalid, "the events of the delivery are not consecutive")
 		}
 		c.Size += int64(len(event.GetEvent().GetData()))
 	}
-	for _, ref := range []entity.Ref{source, destination} {
+	for _, ref := range []model.Ref{source, destination} {
 		if !n.cfg.Limits.ValidRef(ref) {
-			return entity.Errorf(entity.Invalid, "the delivery names an entity that cannot exist")
+			return model.Errorf(model.Invalid, "the delivery names an entity that cannot exist")
 		}
 	}
 	if source.Tenant != destination.Tenant {
-		return entity.Errorf(entity.Invalid, "the delivery goes to another tenant")
+		return model.Errorf(model.Invalid, "the delivery goes to another tenant")
 	}
 	c.Ref = destination
 	if step := req.GetPurge(); step != nil {
@@ -107,7 +107,7 @@ type inboundLane struct {
 
 // lane returns how far this entity has applied the events from the given emitter. That state stays in memory
 // only while events of the lane are in flight, because an entity may receive events from very many emitters.
-func (in *inbox) lane(ref entity.Ref) (*inboundLane, error) {
+func (in *inbox) lane(ref model.Ref) (*inboundLane, error) {
 	if s := in.sources[ref]; s != nil {
 		return s, nil
 	}
@@ -214,7 +214,7 @@ func (in *inbox) deliver(c *admission.Call, d *Delivery) {
 // earlier events, if there are any. Unacknowledged, those events would stay in the emitter's outbox while the
 // lane waits, and an operator would mistake one of them for the event that blocks the lane.
 func (in *inbox) postpone(c *admission.Call, d *Delivery, i int, err error) {
-	if i == 0 || entity.ReasonOf(err) != entity.NotYet {
+	if i == 0 || model.ReasonOf(err) != model.NotYet {
 		c.Refuse(err)
 		return
 	}
@@ -235,7 +235,7 @@ func (in *inbox) ack(c *admission.Call, d *Delivery, answer *nodev1.DeliverRespo
 			c.Answer(answer, nil)
 			return
 		}
-		err = entity.Errorf(entity.NotExecuted, "the applied mark could not be read")
+		err = model.Errorf(model.NotExecuted, "the applied mark could not be read")
 	}
 	c.Refuse(err)
 }
@@ -284,7 +284,7 @@ func (in *inbox) apply(s *inboundLane, event *recordv1.Row, caughtUp *bool) (*no
 	if err == nil {
 		boundary.Reach(boundary.DuringApply)
 		if injected := fault.Point(fault.ConsumerBeforeCommit); injected != nil {
-			err = entity.Errorf(entity.NotExecuted, "%v", injected)
+			err = model.Errorf(model.NotExecuted, "%v", injected)
 		} else {
 			err = in.a.commit(&d, nil)
 		}
@@ -305,7 +305,7 @@ func (in *inbox) apply(s *inboundLane, event *recordv1.Row, caughtUp *bool) (*no
 // proposed notes that the applied mark of an event is in a commit in flight.
 func (in *inbox) proposed(s *inboundLane, event *recordv1.Row) {
 	if in.sources == nil {
-		in.sources = map[entity.Ref]*inboundLane{}
+		in.sources = map[model.Ref]*inboundLane{}
 	}
 	in.sources[protoref.Entity(event.GetSource())] = s
 	s.epoch, s.current = event.GetEpoch(), event.GetLaneSequence()
@@ -340,7 +340,7 @@ func (in *inbox) handle(d *decision, event *recordv1.Row, caughtUp *bool) error 
 }
 
 // handlerOf returns the kind's handler of an event or a requested command, or nil.
-func (a *activation) handlerOf(event *recordv1.Row) *entity.Handler {
+func (a *activation) handlerOf(event *recordv1.Row) *model.Handler {
 	if event.GetRequest().GetCommand() {
 		return a.def.Command(event.GetEvent().GetType())
 	}
@@ -418,7 +418,7 @@ func (in *inbox) refusalOf(err error) *nodev1.Refusal {
 			in.a.stopAccepting()
 		}
 		kind = nodev1.Refusal_PANICKED
-	case entity.ReasonOf(err) == entity.TooLarge:
+	case model.ReasonOf(err) == model.TooLarge:
 		kind = nodev1.Refusal_TOO_LARGE
 	}
 	return &nodev1.Refusal{Kind: kind, Reason: textutil.Truncate(err.Error(), in.a.cfg.Limits.Text)}
@@ -482,7 +482,7 @@ func (in *inbox) laneOf(c *admission.Call, d *Delivery) *inboundLane {
 	case err != nil:
 		c.Refuse(in.a.errRead("applied mark", err))
 	case bytes.Compare(d.stamp, fence) < 0:
-		c.Refuse(entity.Errorf(entity.NotExecuted, "the delivery was sent before a purge, and must be sent again"))
+		c.Refuse(model.Errorf(model.NotExecuted, "the delivery was sent before a purge, and must be sent again"))
 	default:
 		return s
 	}

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -31,7 +31,7 @@ func ClientsCall(what string) bool {
 
 // commandInFlight returns the text that identifies a command in the in-flight journal, which records the messages
 // being handled. The text includes the command's idempotency key.
-func commandInFlight(ref entity.Ref, commandType, key string) string {
+func commandInFlight(ref model.Ref, commandType, key string) string {
 	b := append(make([]byte, 0, 256), commandPrefix...)
 	b = append(b, commandType...)
 	b = append(b, " key "...)
@@ -41,7 +41,7 @@ func commandInFlight(ref entity.Ref, commandType, key string) string {
 
 // callInFlight returns the text that identifies a query, or a command without an idempotency key, while it is being
 // handled (see config.InFlightJournal). The text includes the payload's fingerprint in place of a key.
-func callInFlight(prefix string, ref entity.Ref, name string, fingerprint []byte) string {
+func callInFlight(prefix string, ref model.Ref, name string, fingerprint []byte) string {
 	b := append(append(make([]byte, 0, 256), prefix...), name...)
 	b = hex.AppendEncode(append(b, ' '), fingerprint)
 	return string(appendEntity(append(b, " of "...), ref))
@@ -49,7 +49,7 @@ func callInFlight(prefix string, ref entity.Ref, name string, fingerprint []byte
 
 // eventInFlight returns the text that identifies an event in the in-flight journal, which records the messages being
 // handled so that the cause of a crash can be found.
-func eventInFlight(ref entity.Ref, event *recordv1.Row) string {
+func eventInFlight(ref model.Ref, event *recordv1.Row) string {
 	b := appendEntity(append(make([]byte, 0, 256), "event "...), protoref.Entity(event.GetSource()))
 	b = strconv.AppendUint(append(b, '#'), event.GetEpoch(), 10)
 	b = strconv.AppendUint(append(b, '.'), event.GetSequence(), 10)
@@ -66,7 +66,7 @@ func appendQuoted(b []byte, s string) []byte {
 	return append(append(append(b, '"'), s...), '"')
 }
 
-func appendEntity(b []byte, ref entity.Ref) []byte {
+func appendEntity(b []byte, ref model.Ref) []byte {
 	b = append(appendQuoted(b, ref.Tenant), '/')
 	b = append(append(b, ref.Kind...), '/')
 	return appendQuoted(b, ref.ID)

@@ -3,13 +3,13 @@ package activation
 import (
 	"google.golang.org/protobuf/proto"
 
-	"writ/base/entityext"
+	"writ/base/model"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
 // lookahead lets the activation list the messages that are waiting for the entity, so that they can be sent
-// to a worker together with the current one. See entityext.Lookahead.
+// to a worker together with the current one. See model.Lookahead.
 type lookahead struct {
 	events   []*recordv1.Row // the remaining events of the delivery that is being handled
 	prepared any
@@ -17,22 +17,22 @@ type lookahead struct {
 
 // hasResults reports whether results are left that a worker has computed in advance.
 func (l *lookahead) hasResults() bool {
-	results, ok := l.prepared.(entityext.Results)
+	results, ok := l.prepared.(model.Results)
 	return ok && results.Left() > 0
 }
 
-// Prepared implements entityext.Lookahead.
+// Prepared implements model.Lookahead.
 func (t currentTables) Prepared() *any { return &t.a.ahead.prepared }
 
-// Upcoming implements entityext.Lookahead: it lists the waiting commands and events of the current class.
+// Upcoming implements model.Lookahead: it lists the waiting commands and events of the current class.
 // It leaves out retried commands, because their handlers will not run.
-func (t currentTables) Upcoming(limit int) (list []entityext.Upcoming) {
+func (t currentTables) Upcoming(limit int) (list []model.Upcoming) {
 	a := t.a
 	addEvents := func(events []*recordv1.Row) {
 		for _, event := range events[:min(len(events), limit-len(list))] {
 			if h := a.handlerOf(event); h != nil && !isAnswer(event) && !isWithdrawn(event) {
 				if m := h.Type.New().Interface(); proto.Unmarshal(event.GetEvent().GetData(), m) == nil {
-					list = append(list, entityext.Upcoming{
+					list = append(list, model.Upcoming{
 						Message: m, EmitterKind: event.GetSource().GetKind(), EmitterID: event.GetSource().GetId(), Traceparent: event.GetTrace(),
 						Requested: event.GetRequest().GetCommand(), Undo: event.GetRequest().GetUndo(),
 					})
@@ -47,7 +47,7 @@ func (t currentTables) Upcoming(limit int) (list []entityext.Upcoming) {
 			addEvents(work.events[work.handled:])
 		case *submit:
 			if len(list) < limit && work.refusal == nil && !a.commands.isRetry(work) {
-				list = append(list, entityext.Upcoming{Message: work.command, Client: work.caller.Client, Source: work.caller.Source, Traceparent: work.trace})
+				list = append(list, model.Upcoming{Message: work.command, Client: work.caller.Client, Source: work.caller.Source, Traceparent: work.trace})
 			}
 		}
 	}
@@ -73,7 +73,7 @@ func (cmds *commands) isRetry(s *submit) bool {
 // is not added: it cannot crash this process, and would occupy a slot of the list while the node waits for
 // the worker.
 func (n *Node) listInFlight(id string, state proto.Message) (leave func()) {
-	if _, remote := state.(entityext.RemoteState); remote {
+	if _, remote := state.(model.RemoteState); remote {
 		return func() {}
 	}
 	return n.cfg.InFlight.Take(id)

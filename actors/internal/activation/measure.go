@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"writ/actors/apps/saga"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/observe"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -55,7 +55,7 @@ func (a *activation) measureHandler(d *decision, inv invocation, err error) {
 		labels.Part = observe.Command
 	}
 	if err != nil {
-		rejection, rejected := errors.AsType[*entity.Rejection](err)
+		rejection, rejected := errors.AsType[*model.Rejection](err)
 		if !rejected {
 			a.countFailure(nodev1.Series_MESSAGES, labels, err)
 			return

@@ -8,11 +8,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/purge"
 	"writ/actors/internal/timerqueue"
-	"writ/base/entityext"
+	"writ/base/model"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -181,7 +180,7 @@ func (m *memory) settle() {
 // beginTurn waits until a handler may run on the given state. A handler in a worker needs no turn, because it
 // does not use this node's memory.
 func beginTurn(turn *admission.Turn, pool *admission.Pool, state proto.Message) {
-	if _, remote := state.(entityext.RemoteState); !remote {
+	if _, remote := state.(model.RemoteState); !remote {
 		turn.Begin(pool)
 	}
 }
@@ -217,7 +216,7 @@ func (m *memory) grow(pool *admission.Pool, size int64, what string) error {
 		return nil
 	}
 	m.expected = size
-	return entity.Errorf(entity.NotExecuted, "node %s has no memory free for %s: retry", m.a.cfg.Node, what).Retry(retryResult)
+	return model.Errorf(model.NotExecuted, "node %s has no memory free for %s: retry", m.a.cfg.Node, what).Retry(retryResult)
 }
 
 // sagaBytes returns the size of the messages in a saga's timer, more cheaply than proto.Size.

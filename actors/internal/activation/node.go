@@ -7,13 +7,13 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"writ/actors/entity"
 	"writ/actors/internal/actorsystem"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
 	"writ/actors/internal/purge"
 	"writ/actors/internal/relay"
 	"writ/actors/internal/timerqueue"
+	"writ/base/model"
 	"writ/base/textutil"
 	writv1 "writ/proto/writ/v1"
 )
@@ -70,7 +70,7 @@ func (n *Node) ReplyWaitCount() int64 { return n.replyWaits.Load() }
 
 // ErrNoReplica returns the answer to a call for a shard that this node does not host.
 func ErrNoReplica(node string, shard uint32) error {
-	return entity.Errorf(entity.NotExecuted, "node %s has no replica of shard %d", node, shard)
+	return model.Errorf(model.NotExecuted, "node %s has no replica of shard %d", node, shard)
 }
 
 // Shard holds what the activations of one shard share. It is safe for concurrent use.
@@ -154,16 +154,16 @@ type (
 )
 
 // CheckRef validates an entity's name and returns the definition of its kind.
-func (n *Node) CheckRef(tenant string, e *writv1.EntityRef) (entity.Ref, *entity.Definition, error) {
-	ref := entity.Ref{Tenant: tenant, Kind: e.GetKind(), ID: e.GetId()}
+func (n *Node) CheckRef(tenant string, e *writv1.EntityRef) (model.Ref, *model.Definition, error) {
+	ref := model.Ref{Tenant: tenant, Kind: e.GetKind(), ID: e.GetId()}
 	if err := cmp.Or(n.checkName("tenant", tenant), n.checkName("entity's id", ref.ID)); err != nil {
 		return ref, nil, err
 	}
 	def, err := n.cfg.Registry.Find(ref.Kind)
-	if e, ok := errors.AsType[*entity.Error](err); ok && e.Reason != entity.Invalid {
+	if e, ok := errors.AsType[*model.Error](err); ok && e.Reason != model.Invalid {
 		return ref, nil, err
 	} else if err != nil {
-		return ref, nil, entity.Errorf(entity.Invalid, "the kind %q is not defined", textutil.Truncate(ref.Kind, 64))
+		return ref, nil, model.Errorf(model.Invalid, "the kind %q is not defined", textutil.Truncate(ref.Kind, 64))
 	}
 	return ref, def, nil
 }
@@ -174,7 +174,7 @@ func (n *Node) checkName(what, name string) error {
 	case len(name) > limit:
 		return config.TooLarge(what, "Name", len(name), limit)
 	case !config.ValidName(name, limit):
-		return entity.Errorf(entity.Invalid, "the %s must be a UTF-8 string of 1 to %d bytes", what, limit)
+		return model.Errorf(model.Invalid, "the %s must be a UTF-8 string of 1 to %d bytes", what, limit)
 	}
 	return nil
 }
@@ -184,10 +184,10 @@ func (n *Node) badKey(key string) error {
 	if limit := n.cfg.Limits.Key; len(key) > limit {
 		return config.TooLarge("idempotency key", "Key", len(key), limit)
 	}
-	return entity.Errorf(entity.Invalid, "the idempotency key is missing")
+	return model.Errorf(model.Invalid, "the idempotency key is missing")
 }
 
 // NotLeading returns the answer to a call for a shard that this node does not lead.
-func NotLeading(node string, shard uint32) *entity.Error {
-	return entity.Errorf(entity.NotExecuted, "node %s does not lead shard %d", node, shard)
+func NotLeading(node string, shard uint32) *model.Error {
+	return model.Errorf(model.NotExecuted, "node %s does not lead shard %d", node, shard)
 }

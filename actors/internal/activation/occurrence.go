@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"writ/actors/entity"
 	"writ/actors/internal/nanos"
+	"writ/base/model"
 	"writ/base/zones"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -40,18 +40,18 @@ func occurrenceFinder(timer *recordv1.Timer) (after func(int64) int64, err error
 	}, nil
 }
 
-func calendarOf(timer *recordv1.Timer) (*entity.Calendar, error) {
+func calendarOf(timer *recordv1.Timer) (*model.Calendar, error) {
 	stored := timer.GetCalendar()
-	set := entity.Timer{Cron: stored.GetCron(), Months: int(stored.GetMonths()), Zone: stored.GetZone()}
-	calendar, err := set.Calendar(time.Unix(0, stored.GetStart()))
+	set := model.Timer{Cron: stored.GetCron(), Months: int(stored.GetMonths()), Zone: stored.GetZone()}
+	calendar, err := model.NewCalendar(set, time.Unix(0, stored.GetStart()))
 	if calendar == nil {
 		return nil, cmp.Or(err, errors.New("the timer has a calendar that this node does not know"))
 	}
 	return calendar, nil
 }
 
-// resumeAt returns the time after which a calendar timer's next occurrence is found. See [entity.Calendar.Resume].
-func resumeAt(calendar *entity.Calendar, timer *recordv1.Timer) int64 {
+// resumeAt returns the time after which a calendar timer's next occurrence is found. See [model.Calendar.Resume].
+func resumeAt(calendar *model.Calendar, timer *recordv1.Timer) int64 {
 	offset, known := timer.GetOffset(), timer.GetOffsetAt() == timer.GetDue()
 	if !known {
 		offset = offsetAtDue(timer)

@@ -9,11 +9,11 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/purge"
 	"writ/actors/internal/relay"
 	"writ/actors/internal/small"
+	"writ/base/model"
 	"writ/base/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -25,7 +25,7 @@ type outbox struct {
 	// numbers caches the last sequence number assigned in each lane. It covers every lane that has events in
 	// flight, and up to relay.MaxIdleLanes other lanes. For any lane that is not cached, the store has the
 	// current number.
-	numbers small.Map[entity.Ref, uint64]
+	numbers small.Map[model.Ref, uint64]
 
 	relay *actor.PID   // nil if no relay is running
 	work  []relay.Work // messages to send to the relay once the current message has been handled
@@ -64,7 +64,7 @@ func (o *outbox) loadLanes() error {
 	// A relay that is already running subtracts the events that it delivers meanwhile, whether or not they
 	// are found here. The count can therefore be a little too low, but never too high.
 	before := a.usage.Pending.Load()
-	err := a.shard.Store.WaitingLanes(a.ref, func(to entity.Ref, l *recordv1.Lane) {
+	err := a.shard.Store.WaitingLanes(a.ref, func(to model.Ref, l *recordv1.Lane) {
 		found.events += int64(l.GetNumbered() - l.GetConfirmed())
 		switch {
 		case !relay.IsOpen(l):
@@ -92,7 +92,7 @@ func (o *outbox) full() bool {
 }
 
 // lastNumber returns the last sequence number assigned in the lane to a destination.
-func (o *outbox) lastNumber(to entity.Ref) (uint64, error) {
+func (o *outbox) lastNumber(to model.Ref) (uint64, error) {
 	a := o.a
 	if n, ok := o.numbers.Lookup(to); ok {
 		return n, nil
@@ -112,7 +112,7 @@ func (o *outbox) lastNumber(to entity.Ref) (uint64, error) {
 		return o.newLaneBase()
 	}
 	if stored.GetClosing() {
-		return 0, entity.Errorf(entity.NotExecuted,
+		return 0, model.Errorf(model.NotExecuted,
 			`the entity's former lane to %v is being purged: retry with the same key; if this persists, "writ lanes list" says why`, to)
 	}
 	return stored.GetNumbered(), nil
@@ -287,7 +287,7 @@ func (o *outbox) relayEnded() {
 		return
 	}
 	for _, c := range o.changes {
-		c.Refuse(entity.Errorf(entity.OutcomeUnknown,
+		c.Refuse(model.Errorf(model.OutcomeUnknown,
 			"the lane's source entity stopped on node %s before the change was committed: try again", o.a.cfg.Node))
 	}
 	o.changes = nil

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"testing"
 
-	"writ/actors/entity"
 	"writ/actors/internal/relay"
+	"writ/base/model"
 	"writ/base/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -15,7 +15,7 @@ func TestLaneNumbersKept(t *testing.T) {
 	t.Parallel()
 	o := &outbox{a: &activation{usage: &Usage{}}}
 	for i := range 3 * relay.MaxIdleLanes {
-		to := entity.Ref{Tenant: "t", Kind: "b", ID: fmt.Sprint(i)}
+		to := model.Ref{Tenant: "t", Kind: "b", ID: fmt.Sprint(i)}
 		events := []*recordv1.Row{{Destination: protoref.Of(to), LaneSequence: 1}, {Destination: protoref.Of(to), LaneSequence: 2}}
 		o.proposed(events)
 		for j := range events {

@@ -4,11 +4,10 @@ import (
 	"cmp"
 	"time"
 
-	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/nanos"
-	"writ/base/entityext"
 	"writ/base/metastate"
+	"writ/base/model"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -34,15 +33,15 @@ func (n *Node) OpenOutcome(c *admission.Call, tenant string, body *writv1.Outcom
 	switch {
 	case h == nil:
 		o.refusal = n.unlessOutdated(def, errNoCommand(def, o.id.commandType))
-		o.id.commandType = entityext.Of(n.cfg.Registry).KeyName(ref.Kind, o.id.commandType)
+		o.id.commandType = n.cfg.Registry.KeyName(ref.Kind, o.id.commandType)
 		if o.id.commandType == "" || cancel {
 			return o.refusal
 		}
 	case h.AtLeastOnce:
-		return entity.Errorf(entity.Invalid, "command %q is declared AtLeastOnce, so its keys are not stored",
+		return model.Errorf(model.Invalid, "command %q is declared AtLeastOnce, so its keys are not stored",
 			o.id.commandType)
 	default:
-		o.id.commandType = entityext.Of(h).KeyName
+		o.id.commandType = h.KeyName
 	}
 	if o.id.key == "" || len(o.id.key) > n.cfg.Limits.Key {
 		return n.badKey(o.id.key)

@@ -14,12 +14,11 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"writ/actors/apps/journal"
-	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
-	"writ/base/entityext"
 	"writ/base/fair"
 	"writ/base/fieldtype"
+	"writ/base/model"
 	"writ/base/observe"
 	"writ/base/textutil"
 	nodev1 "writ/proto/writ/node/v1"
@@ -48,9 +47,9 @@ type read struct {
 type Query struct {
 	node      *Node
 	shard     uint32
-	ref       entity.Ref
-	def       *entity.Definition
-	handler   *entity.Handler // nil if the read returns the state itself
+	ref       model.Ref
+	def       *model.Definition
+	handler   *model.Handler // nil if the read returns the state itself
 	message   proto.Message
 	model     bool      // set if the kind is a read model
 	deadline  time.Time // zero if it is not known
@@ -59,7 +58,7 @@ type Query struct {
 	turn      admission.Turn
 	panicked  *observe.FailureCause // set once the handler has panicked
 	// workerResult is set once the handler has run in a worker.
-	workerResult entityext.WorkerResult
+	workerResult model.WorkerResult
 }
 
 // OpenRead validates and decodes a read request, and sets up the call c to fetch the entity's state from its
@@ -76,13 +75,13 @@ func (n *Node) OpenRead(c *admission.Call, shard uint32, tenant string, body *wr
 	return q, nil
 }
 
-// Deadline implements entityext.Urgency.
+// Deadline implements model.Urgency.
 func (q *Query) Deadline() time.Time { return q.deadline }
 
-// Seniority implements entityext.Urgency.
+// Seniority implements model.Urgency.
 func (q *Query) Seniority() fair.Seniority { return q.seniority }
 
-// Background implements entityext.Urgency.
+// Background implements model.Urgency.
 func (*Query) Background() <-chan struct{} { return nil }
 
 // Close returns the memory that was reserved for the query, which may be nil.
@@ -104,7 +103,7 @@ func (n *Node) newQuery(shard uint32, tenant string, body *writv1.ReadRequest) (
 	name := typeName(body.GetQuery())
 	q.handler = def.Query(name)
 	if q.handler == nil {
-		return nil, n.unlessOutdated(def, entity.Errorf(entity.Invalid, "kind %q has no query %q", def.Name(), textutil.Truncate(name, 256)))
+		return nil, n.unlessOutdated(def, model.Errorf(model.Invalid, "kind %q has no query %q", def.Name(), textutil.Truncate(name, 256)))
 	}
 	if size := len(body.GetQuery().GetValue()); size > n.cfg.Limits.Command {
 		return nil, config.TooLarge("query", "Command", size, n.cfg.Limits.Command)
@@ -139,22 +138,22 @@ func (q *Query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
 			result, s.version, err = q.runPinned(s.version)
 		}
 		if err != nil {
-			if entity.ReasonOf(err) == entity.HandlerPanic {
+			if model.ReasonOf(err) == model.HandlerPanic {
 				cause := observe.FailureCause{Message: err.Error()}
 				if q.panicked != nil {
 					cause = *q.panicked
 				}
 				q.node.noteFailure(q.ref, observe.FailedCode{Handler: string(proto.MessageName(q.message))}, "failed", cause)
 			}
-			q.node.cfg.Metrics.Add(config.Refused, string(entity.ReasonOf(err)), 1)
-			q.node.cfg.Metrics.Add(config.ClientRefused, string(entity.ReasonOf(err)), 1)
+			q.node.cfg.Metrics.Add(config.Refused, string(model.ReasonOf(err)), 1)
+			q.node.cfg.Metrics.Add(config.ClientRefused, string(model.ReasonOf(err)), 1)
 			return nil, err
 		}
 	}
 	packed := &anypb.Any{}
 	if result != nil {
 		if err := anypb.MarshalFrom(packed, fieldtype.Normalized(result), proto.MarshalOptions{Deterministic: true}); err != nil {
-			return nil, entity.Errorf(entity.HandlerPanic, "the result cannot be encoded")
+			return nil, model.Errorf(model.HandlerPanic, "the result cannot be encoded")
 		}
 	}
 	if size, limit := len(packed.GetValue()), q.node.cfg.Limits.Reply; q.handler != nil && size > limit {
@@ -172,51 +171,51 @@ func (q *Query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
 // run calls the query's handler. Any error that it returns is meant for the client. While the handler runs,
 // the query is recorded as in flight, so that a crash of the process counts against it, as for a command.
 // Otherwise the client's retries could crash one node after another.
-func (q *Query) run(state proto.Message, tables entity.Entries) (result proto.Message, err error) {
+func (q *Query) run(state proto.Message, tables model.Entries) (result proto.Message, err error) {
 	cfg, name := q.node.cfg, string(q.message.ProtoReflect().Descriptor().FullName())
-	inFlightID := callInFlight(queryPrefix, q.ref, name, entity.Fingerprint(q.message))
+	inFlightID := callInFlight(queryPrefix, q.ref, name, model.Fingerprint(q.message))
 	if n := cfg.InFlight.Crashes(inFlightID); n >= cfg.MaxCrashes {
-		return nil, entity.Errorf(entity.HandlerPanic,
+		return nil, model.Errorf(model.HandlerPanic,
 			"nodes have crashed %d times while running the query's handler: it is not run again until an operator allows it (writ crashes forget)", n)
 	}
 	leave, running := q.node.listInFlight(inFlightID, state), q.node.running.Begin(nil, q.ref, name)
 	defer leave()
 	defer q.node.running.End(running)
-	ctx := entity.NewContext(q.ref, entity.Ref{}, cfg.Clock().UTC())
+	ctx := model.NewRun(q.ref, model.Ref{}, cfg.Clock().UTC())
 	if q.model {
 		tables = journal.ShownTables(tables)
 	}
 	ctx.SetTables(upgrading(q.def, tables))
 	ctx.SetReplies(queriedReplies{})
-	entityext.Of(ctx).Urgency = q
+	ctx.Env().Urgency = q
 	defer func() {
 		p := recover()
 		if failure := ctx.Failure(); failure != nil {
-			if p, err = failure, failure; errors.Is(err, errUnpinned) || entity.ReasonOf(err) != "" {
+			if p, err = failure, failure; errors.Is(err, errUnpinned) || model.ReasonOf(err) != "" {
 				return
 			}
 		}
 		if p != nil {
 			q.panicked = new(describePanic(ctx, p))
 			q.node.cfg.Logger.Error("a query panicked", q.panicked.WorkerAttr(), slog.Any("error", fmt.Errorf("%s: %v", q.ref, p)), slog.String("stack", q.panicked.Stack))
-			err = entity.Errorf(entity.HandlerPanic, `the query panicked: run "writ explain" for this entity, or see the log of node %s`, q.node.cfg.Node)
+			err = model.Errorf(model.HandlerPanic, `the query panicked: run "writ explain" for this entity, or see the log of node %s`, q.node.cfg.Node)
 		}
 	}()
 	result, err = q.handler.Call(ctx, state, proto.Clone(q.message)) // cloned because the query may run twice
-	q.workerResult = entityext.Of(ctx).Result
+	q.workerResult = ctx.Env().Result
 	if len(ctx.Entries())+len(ctx.Emitted())+len(ctx.Timers())+len(ctx.Journaled()) > 0 || ctx.Deleted() {
-		return nil, entity.Errorf(entity.HandlerPanic,
+		return nil, model.Errorf(model.HandlerPanic,
 			"the query's handler wrote to a table, emitted an event, changed a timer or deleted the entity: only command and event handlers may do that")
 	}
 	if len(ctx.Replies()) > 0 {
-		return nil, entity.Errorf(entity.HandlerPanic,
+		return nil, model.Errorf(model.HandlerPanic,
 			"the query's handler called ReplyLater: only a command's handler may do that")
 	}
 	if refused := q.node.unstored(err); refused != nil {
 		return nil, refused
 	}
 	if err != nil {
-		return nil, entity.Errorf(entity.Invalid, "the query was refused: %s",
+		return nil, model.Errorf(model.Invalid, "the query was refused: %s",
 			textutil.Truncate(err.Error(), q.node.cfg.Limits.Text))
 	}
 	return result, nil
@@ -272,14 +271,14 @@ func (q *Query) awaitMemory(bytes int64) error {
 	defer cancel()
 	loan := q.node.memory.Pool(admission.Client, bytes).Await(ctx, q.ref, bytes)
 	if loan == nil {
-		return entity.Errorf(entity.NotExecuted, "node %s has no memory free for the read: retry later", q.node.cfg.Node).Retry(time.Second)
+		return model.Errorf(model.NotExecuted, "node %s has no memory free for the read: retry later", q.node.cfg.Node).Retry(time.Second)
 	}
 	q.read.loan.Store(loan)
 	return nil
 }
 
-func versionNotReached(have, want uint64) *entity.Error {
-	return entity.Errorf(entity.NotExecuted, "the entity is at version %d, not yet at %d", have, want)
+func versionNotReached(have, want uint64) *model.Error {
+	return model.Errorf(model.NotExecuted, "the entity is at version %d, not yet at %d", have, want)
 }
 
 // read confirms the leadership with a barrier, and then answers with the entity's committed state. If that is

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/actors/entity"
 	"writ/base/fieldtype"
+	"writ/base/model"
 )
 
 // This file recognizes a retry after a deploy has changed only how the command's fields are declared.
@@ -20,7 +20,7 @@ import (
 // no version has both forms of a field. For the first, a note is stored with the fingerprint: under unchanged
 // declarations, zero and unset are different payloads.
 
-// A note follows the first of a key's one or two fingerprints, where entity.SameCommand does not look. Its length
+// A note follows the first of a key's one or two fingerprints, where model.SameCommand does not look. Its length
 // tells its form: one byte for a command without optional fields, or else the set of those fields. If some of
 // them hold zero, their set follows, and the start of the fingerprint without them.
 const (
@@ -31,7 +31,7 @@ const (
 	maxListsTried = 4
 )
 
-// annotateDeclarations adds the note to the result of entity.Fingerprints. It may use that slice's spare capacity.
+// annotateDeclarations adds the note to the result of model.Fingerprints. It may use that slice's spare capacity.
 func annotateDeclarations(fingerprints []byte, command proto.Message) []byte {
 	var s shape
 	s.add(command.ProtoReflect(), 0)
@@ -41,7 +41,7 @@ func annotateDeclarations(fingerprints []byte, command proto.Message) []byte {
 	}
 	if s.zero != 0 {
 		note = binary.BigEndian.AppendUint64(note, s.zero)
-		note = append(note, entity.Fingerprint(view{command.ProtoReflect(), &former{omits: isDefault}})[:hashBytes]...)
+		note = append(note, model.Fingerprint(view{command.ProtoReflect(), &former{omits: isDefault}})[:hashBytes]...)
 	}
 	if len(fingerprints) > sha256.Size {
 		fingerprints = slices.Clip(fingerprints) // do not move the caller's second fingerprint
@@ -71,7 +71,7 @@ func sameButRedeclared(command proto.Message, stored []byte) bool {
 	}
 	matches := func(single []protoreflect.FullName) bool {
 		return slices.ContainsFunc(omissions, func(omits omission) bool {
-			return bytes.HasPrefix(entity.Fingerprint(view{command.ProtoReflect(), &former{omits, single}}), hash)
+			return bytes.HasPrefix(model.Fingerprint(view{command.ProtoReflect(), &former{omits, single}}), hash)
 		})
 	}
 	tried := now.lists[:min(len(now.lists), maxListsTried)]

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/dynamicpb"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	schemav1 "writ/proto/writ/schema/v1"
 )
 
@@ -74,15 +74,15 @@ func TestRetriesAcrossDeploys(t *testing.T) {
 		{one, list, `s: "a"`, `s: "a" s: "a"`},
 	} {
 		first, retry := command(t, row[0], row[2]), command(t, row[1], cmp.Or(row[3], row[2]))
-		stored := annotateDeclarations(entity.Fingerprints(first), first)
-		if !entity.SameCommand(first, stored) {
+		stored := annotateDeclarations(model.Fingerprints(first), first)
+		if !model.SameCommand(first, stored) {
 			t.Errorf("%q: the note hides the fingerprint", row)
 		}
 		if same := sameButRedeclared(retry, stored); same != (row[3] == "") {
 			t.Errorf("%q: same is %v", row, same)
 		}
 	}
-	if sameButRedeclared(command(t, one, "n: 0"), entity.Fingerprints(command(t, one, ""))) {
+	if sameButRedeclared(command(t, one, "n: 0"), model.Fingerprints(command(t, one, ""))) {
 		t.Error("a key without a note takes zero for unset")
 	}
 }
@@ -93,7 +93,7 @@ func TestADecimalBecomesRequired(t *testing.T) {
 	retry := command(t, "optional string price = 1; optional int64 n = 2;", `price: "0" n: 0`)
 	for text, want := range map[string]bool{"": true, `price: "0"`: true, `price: "1"`: false} {
 		first := command(t, "string price = 1; int64 n = 2;", text)
-		if sameButRedeclared(retry, activation.annotateDeclarations(entity.Fingerprints(first), first)) != want {
+		if sameButRedeclared(retry, activation.annotateDeclarations(model.Fingerprints(first), first)) != want {
 			t.Errorf("after %q, same must be %v", text, want)
 		}
 	}

@@ -10,10 +10,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/apps/journal"
-	"writ/actors/entity"
 	"writ/actors/internal/admission"
-	"writ/base/entityext"
 	"writ/base/fieldtype"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
@@ -28,10 +27,10 @@ const (
 // repair is an operator's request to replace an entity's data. It reaches the entity in the Work field of an
 // admission.Call.
 type repair struct {
-	ifVersion *uint64                  // nil if the difference is only to be shown
-	state     proto.Message            // nil if it is kept
-	entries   map[string]*entity.Entry // by key; nil if the tables are kept
-	from, to  string                   // the range of the keys that entries replaces
+	ifVersion *uint64                 // nil if the difference is only to be shown
+	state     proto.Message           // nil if it is kept
+	entries   map[string]*model.Entry // by key; nil if the tables are kept
+	from, to  string                  // the range of the keys that entries replaces
 	deletes   bool
 }
 
@@ -43,20 +42,20 @@ func (n *Node) OpenRepair(c *admission.Call, req *nodev1.RepairEntityRequest) er
 	case err != nil:
 		return err
 	case def.Internal():
-		return entity.Errorf(entity.Invalid, "kind %s is a part of Writ, and cannot be repaired", ref.Kind)
+		return model.Errorf(model.Invalid, "kind %s is a part of Writ, and cannot be repaired", ref.Kind)
 	case journal.Newest(def) != nil:
-		return entity.Errorf(entity.Invalid, "kind %s is a read model, which is computed from journals: raise its revision to rebuild it", ref.Kind)
+		return model.Errorf(model.Invalid, "kind %s is a read model, which is computed from journals: raise its revision to rebuild it", ref.Kind)
 	case !req.GetReplaceTables() && len(req.GetEntries()) > 0:
-		return entity.Errorf(entity.Invalid, "the request has table entries, but does not set replace_tables")
+		return model.Errorf(model.Invalid, "the request has table entries, but does not set replace_tables")
 	case (req.GetDelete() || req.GetEntry() != nil) && (req.GetState() != nil || req.GetReplaceTables()), req.GetDelete() && req.GetEntry() != nil:
-		return entity.Errorf(entity.Invalid, "give only one of a state, a table entry and a deletion")
+		return model.Errorf(model.Invalid, "give only one of a state, a table entry and a deletion")
 	}
 	r, entries := &repair{ifVersion: req.IfVersion, to: journal.Hidden, deletes: req.GetDelete()}, req.GetEntries()
 	switch e := req.GetEntry(); {
 	case r.deletes:
 	case e != nil:
-		if entityext.Of(def).Tables[e.GetTable()] == nil {
-			return entity.Errorf(entity.Invalid, "kind %s declares no table %.64q", ref.Kind, e.GetTable())
+		if def.Tables[e.GetTable()] == nil {
+			return model.Errorf(model.Invalid, "kind %s declares no table %.64q", ref.Kind, e.GetTable())
 		}
 		r.from = e.GetTable() + "\x00" + string(e.GetKey())
 		r.to = r.from + "\x00"
@@ -68,17 +67,17 @@ func (n *Node) OpenRepair(c *admission.Call, req *nodev1.RepairEntityRequest) er
 			err = checkReadable(r.state)
 		}
 		if err != nil {
-			return entity.Errorf(entity.Invalid, "kind %s cannot read the new state: %v", ref.Kind, err)
+			return model.Errorf(model.Invalid, "kind %s cannot read the new state: %v", ref.Kind, err)
 		}
 	}
 	if req.GetReplaceTables() || req.GetEntry() != nil {
-		r.entries = map[string]*entity.Entry{}
+		r.entries = map[string]*model.Entry{}
 	}
 	for _, e := range entries {
-		if u, ok := entityext.Of(def).TableUpgrades[e.GetTable()][e.GetValue().GetType()]; ok {
+		if u, ok := def.TableUpgrades[e.GetTable()][e.GetValue().GetType()]; ok {
 			data, err := u.Apply(e.GetValue().GetData())
 			if err != nil {
-				return entity.Errorf(entity.Invalid, "an entry of table %q cannot be converted: %v", e.GetTable(), err)
+				return model.Errorf(model.Invalid, "an entry of table %q cannot be converted: %v", e.GetTable(), err)
 			}
 			e = &nodev1.TableEntry{Table: e.GetTable(), Key: e.GetKey(), Value: &recordv1.Payload{Type: string(u.To.Descriptor().FullName()), Data: data}}
 		}
@@ -86,24 +85,24 @@ func (n *Node) OpenRepair(c *admission.Call, req *nodev1.RepairEntityRequest) er
 			return err
 		}
 		key := e.GetTable() + "\x00" + string(e.GetKey())
-		r.entries[key] = &entity.Entry{Key: key, Type: e.GetValue().GetType(), Data: e.GetValue().GetData()}
+		r.entries[key] = &model.Entry{Key: key, Type: e.GetValue().GetType(), Data: e.GetValue().GetData()}
 	}
 	c.Ref, c.Work, c.Size = ref, r, int64(proto.Size(req))
 	return nil
 }
 
 // checkRepairedEntry refuses an entry that no handler of the kind could have written.
-func checkRepairedEntry(def *entity.Definition, e *nodev1.TableEntry, fromBackup bool) error {
+func checkRepairedEntry(def *model.Definition, e *nodev1.TableEntry, fromBackup bool) error {
 	table, value := e.GetTable(), e.GetValue()
 	if table == "" || table >= journal.Hidden || strings.Contains(table, "\x00") || value.GetType() == "" || len(table)+len(e.GetKey()) > maxRepairedKey {
-		return entity.Errorf(entity.Invalid, "an entry of table %.64q has an invalid table name or key, or no value", table)
+		return model.Errorf(model.Invalid, "an entry of table %.64q has an invalid table name or key, or no value", table)
 	}
-	declared := entityext.Of(def).Tables[table]
+	declared := def.Tables[table]
 	if declared == nil {
 		return nil
 	}
 	if want := string(declared.Descriptor().FullName()); value.GetType() != want {
-		return entity.Errorf(entity.Invalid, "table %q holds %s, but the new entries are %.128s", table, want, value.GetType())
+		return model.Errorf(model.Invalid, "table %q holds %s, but the new entries are %.128s", table, want, value.GetType())
 	}
 	m := declared.New().Interface()
 	err := proto.Unmarshal(value.GetData(), m)
@@ -111,7 +110,7 @@ func checkRepairedEntry(def *entity.Definition, e *nodev1.TableEntry, fromBackup
 		err = checkReadable(m)
 	}
 	if err != nil {
-		return entity.Errorf(entity.Invalid, "an entry of table %q cannot be read: %v", table, err)
+		return model.Errorf(model.Invalid, "an entry of table %q cannot be read: %v", table, err)
 	}
 	return nil
 }
@@ -142,13 +141,13 @@ func (r *repair) run(a *activation, c *admission.Call) {
 // plan composes the decision that replaces the entity's data, and returns the response.
 func (r *repair) plan(a *activation, d *decision) (*nodev1.RepairEntityResponse, error) {
 	if r.ifVersion != nil && *r.ifVersion != a.current.version {
-		return nil, entity.Errorf(entity.VersionMismatch, "the entity is at version %d, not %d: review the difference again", a.current.version, *r.ifVersion)
+		return nil, model.Errorf(model.VersionMismatch, "the entity is at version %d, not %d: review the difference again", a.current.version, *r.ifVersion)
 	}
 	if err := a.checkCapacity(); err != nil {
 		return nil, err
 	}
 	if r.state == nil && a.purging.stateless {
-		return nil, entity.Errorf(entity.Invalid, "the entity does not exist")
+		return nil, model.Errorf(model.Invalid, "the entity does not exist")
 	}
 	if r.deletes {
 		if err := a.sagas.checkNoneOpen(); err != nil {
@@ -165,7 +164,7 @@ func (r *repair) plan(a *activation, d *decision) (*nodev1.RepairEntityResponse,
 		return nil, err
 	}
 	// Run a handler that only sets the state, so that indexes and journals are maintained as for a command.
-	handler := entity.NewHandler(func(c *entity.Context, state proto.Message, _ *nodev1.RepairEntityRequest) error {
+	handler := model.NewHandler(func(c *model.Run, state proto.Message, _ *nodev1.RepairEntityRequest) error {
 		if r.deletes {
 			c.Delete()
 		} else if r.state != nil {
@@ -190,12 +189,12 @@ func (r *repair) plan(a *activation, d *decision) (*nodev1.RepairEntityResponse,
 // changedEntries returns the writes that make the entity's tables match the repair request. It also describes
 // them in the response, within the limits listedChanges and listedBytes. It leaves out the hidden tables,
 // which hold the journals.
-func (r *repair) changedEntries(a *activation, res *nodev1.RepairEntityResponse) (changed []*entity.Entry, err error) {
+func (r *repair) changedEntries(a *activation, res *nodev1.RepairEntityResponse) (changed []*model.Entry, err error) {
 	if r.entries == nil {
 		return nil, nil
 	}
 	listed := 0
-	change := func(before, after *entity.Entry) {
+	change := func(before, after *model.Entry) {
 		changed = append(changed, after)
 		listed += len(before.Data) + len(after.Data)
 		if len(changed) <= listedChanges && listed <= listedBytes {
@@ -211,13 +210,13 @@ func (r *repair) changedEntries(a *activation, res *nodev1.RepairEntityResponse)
 		}
 		if stored == nil {
 			for _, key := range slices.Sorted(maps.Keys(missing)) {
-				change(&entity.Entry{}, missing[key])
+				change(&model.Entry{}, missing[key])
 			}
 			break
 		}
 		switch wanted := missing[stored.Key]; {
 		case wanted == nil:
-			change(stored, &entity.Entry{Key: stored.Key})
+			change(stored, &model.Entry{Key: stored.Key})
 		case wanted.Type != stored.Type || !bytes.Equal(wanted.Data, stored.Data):
 			change(stored, wanted)
 		}
@@ -229,7 +228,7 @@ func (r *repair) changedEntries(a *activation, res *nodev1.RepairEntityResponse)
 }
 
 // entryPayload returns the value of a table entry, or nil if the entry stands for a deletion.
-func entryPayload(e *entity.Entry) *recordv1.Payload {
+func entryPayload(e *model.Entry) *recordv1.Payload {
 	if e.Type == "" {
 		return nil
 	}

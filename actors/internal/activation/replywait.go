@@ -5,11 +5,11 @@ import (
 	"slices"
 	"time"
 
-	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
 	"writ/base/fault"
 	"writ/base/fault/boundary"
+	"writ/base/model"
 )
 
 // The calls that wait for a deferred reply are tracked only in memory. Their commands have already taken
@@ -51,7 +51,7 @@ func (rs *replies) find(id keyID) (r namedReply, err error) {
 	if rs.count+len(rs.closing) == 0 {
 		return r, nil
 	}
-	r.name = entity.ReplyTimer(id.commandType, id.key)
+	r.name = model.ReplyTimer(id.commandType, id.key)
 	r.timer = rs.closing[r.name]
 	if r.timer == nil {
 		r.timer, err = rs.a.timers.get(r.name)
@@ -83,13 +83,13 @@ func (rs *replies) await(c *admission.Call, r namedReply, first bool) {
 	a := rs.a
 	w := &replyWait{call: c, name: r.name, due: r.timer.GetDue(), set: r.timer.GetSet(), first: first}
 	if s, ok := c.Work.(*submit); ok && s.noWait {
-		c.Refuse(rs.errPending(entity.InFlight, w, "ask for its outcome").Retry(retryInFlight))
+		c.Refuse(rs.errPending(model.InFlight, w, "ask for its outcome").Retry(retryInFlight))
 		return
 	}
 	limits := &a.cfg.Limits
 	if full := c.EnterWait(&a.node.replyWaits, admission.Bound{Field: "ReplyWaits", Max: int64(limits.ReplyWaits)},
 		limits); full != nil {
-		c.Refuse(rs.errPending(entity.OutcomeUnknown, w,
+		c.Refuse(rs.errPending(model.OutcomeUnknown, w,
 			"too many calls wait for replies on node "+a.cfg.Node+", so retry later with the same key").
 			With("limit", config.LimitName(full.Field)).Retry(retryCrowded))
 		return
@@ -111,13 +111,13 @@ func (rs *replies) await(c *admission.Call, r namedReply, first bool) {
 // errPending returns the error for a call that stops waiting before its deferred reply is ready. If the
 // command's record is committed, the error says that the command has begun and gives the reply's deadline.
 // Otherwise it says only that the command is being executed.
-func (rs *replies) errPending(reason entity.Reason, w *replyWait, advice string) *entity.Error {
+func (rs *replies) errPending(reason model.Reason, w *replyWait, advice string) *model.Error {
 	if w.set > rs.a.committed.version {
-		return entity.Errorf(reason, "a command with this key is being executed: %s", advice)
+		return model.Errorf(reason, "a command with this key is being executed: %s", advice)
 	}
 	until := time.Unix(0, w.due).UTC().Format(time.RFC3339)
-	return entity.Errorf(reason, "the command has begun, and its reply is pending until %s at the latest: %s", until,
-		advice).With(entity.PendingUntil, until)
+	return model.Errorf(reason, "the command has begun, and its reply is pending until %s at the latest: %s", until,
+		advice).With(model.PendingUntil, until)
 }
 
 // answerWaits answers the calls that wait for a deferred reply, once its outcome has been committed.
@@ -129,7 +129,7 @@ func (rs *replies) answerWaits(done completion) {
 		w.stop()
 		switch s, submits := w.call.Work.(*submit); {
 		case injected != nil:
-			w.call.Refuse(entity.Errorf(entity.OutcomeUnknown, "%v", injected))
+			w.call.Refuse(model.Errorf(model.OutcomeUnknown, "%v", injected))
 		case !submits:
 			w.call.Answer(outcomeResponse(key, result), nil)
 		case w.first:
@@ -156,7 +156,7 @@ func (rs *replies) endWait(w *replyWait) {
 	w.stop()
 	// Turn off the call's metrics, so that the end of its wait is not counted as a refusal.
 	w.call.Metrics = config.NoMetrics{}
-	w.call.Refuse(rs.errPending(entity.OutcomeUnknown, w, "retry with the same key to keep waiting"))
+	w.call.Refuse(rs.errPending(model.OutcomeUnknown, w, "retry with the same key to keep waiting"))
 }
 
 // dropWaits answers all calls that wait for a deferred reply with OUTCOME_UNKNOWN, because the activation is
@@ -166,7 +166,7 @@ func (rs *replies) dropWaits() {
 	for _, waits := range rs.waits {
 		for _, w := range waits {
 			w.stop()
-			w.call.Refuse(entity.Errorf(entity.OutcomeUnknown,
+			w.call.Refuse(model.Errorf(model.OutcomeUnknown,
 				"the entity has stopped on node %s while the call waited for its reply: retry with the same key", rs.a.cfg.Node))
 		}
 	}

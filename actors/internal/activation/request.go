@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"writ/actors/entity"
 	"writ/base/fieldtype"
+	"writ/base/model"
 	"writ/base/textutil"
 )
 
@@ -23,15 +23,15 @@ func typeName(a *anypb.Any) string {
 // decodePayload decodes a client's command or query, which the gateway has not inspected. It refuses a
 // payload with unknown fields, so that no part of a request is silently ignored, and values that
 // do not fit the declarations of their fields.
-func (n *Node) decodePayload(what string, h *entity.Handler, payload []byte) (proto.Message, error) {
+func (n *Node) decodePayload(what string, h *model.Handler, payload []byte) (proto.Message, error) {
 	message, name := h.Type.New().Interface(), h.Type.Descriptor().FullName()
 	if err := proto.Unmarshal(payload, message); err != nil {
 		why := strings.TrimSpace(strings.TrimPrefix(err.Error(), "proto:"))
-		return nil, entity.Errorf(entity.Invalid, "%s %s does not decode: %s", what, name, why)
+		return nil, model.Errorf(model.Invalid, "%s %s does not decode: %s", what, name, why)
 	}
-	if path, found := entity.UnknownField(message); found {
+	if path, found := model.UnknownField(message); found {
 		path = textutil.Truncate(path, 256)
-		return nil, entity.Errorf(entity.Invalid,
+		return nil, model.Errorf(model.Invalid,
 			"%s %s has a field that this node does not know: %s; upgrade the nodes before the clients", what, name, path).With("field", path)
 	}
 	if err := n.checkInput(message); err != nil {
@@ -42,9 +42,9 @@ func (n *Node) decodePayload(what string, h *entity.Handler, payload []byte) (pr
 
 // checkInput refuses a command or query whose values do not fit the declared types of their fields.
 func (n *Node) checkInput(message proto.Message) error {
-	var fields []*entity.FieldError
+	var fields []*model.FieldError
 	for _, v := range fieldtype.CheckInput(message) {
-		fields = append(fields, &entity.FieldError{Field: v.Path, Problem: v.Problem})
+		fields = append(fields, &model.FieldError{Field: v.Path, Problem: v.Problem})
 	}
 	if len(fields) > 0 {
 		return n.invalidFields(fields)
@@ -58,10 +58,10 @@ func parseIssuedAt(at *timestamppb.Timestamp) (time.Time, error) {
 		return time.Time{}, nil
 	}
 	if err := at.CheckValid(); err != nil {
-		return time.Time{}, entity.Errorf(entity.Invalid, "issued_at is not a valid time")
+		return time.Time{}, model.Errorf(model.Invalid, "issued_at is not a valid time")
 	}
 	if at.GetSeconds() < 0 {
-		return time.Time{}, entity.Errorf(entity.Invalid, "issued_at lies before 1970")
+		return time.Time{}, model.Errorf(model.Invalid, "issued_at lies before 1970")
 	}
 	return at.AsTime(), nil
 }

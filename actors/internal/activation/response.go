@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"writ/actors/entity"
 	"writ/base/fault/boundary"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
@@ -58,8 +58,8 @@ func rejectionStatus(result *recordv1.Outcome) *spb.Status {
 
 // detailsOf converts a rejection's details from their stored form, a list of alternating names and values, to a
 // map.
-func detailsOf(pairs []string) entity.Details {
-	details := make(entity.Details, len(pairs)/2)
+func detailsOf(pairs []string) model.Details {
+	details := make(model.Details, len(pairs)/2)
 	for ; len(pairs) >= 2; pairs = pairs[2:] {
 		details[pairs[0]] = pairs[1]
 	}

@@ -10,8 +10,8 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
-	"writ/base/entityext"
 	"writ/base/fieldtype"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
@@ -28,16 +28,16 @@ func (n *Node) asRetry(body *writv1.SubmitRequest, keyName string, refusal error
 		return nil
 	}
 	s := &submit{
-		id: keyID{keyName, key}, handler: new(entity.Handler), refusal: refusal,
+		id: keyID{keyName, key}, handler: new(model.Handler), refusal: refusal,
 		issued: body.GetIssuedAt(), noWait: body.GetNoWait(), tag: body.GetTag(),
 	}
-	history := entityext.Of(n.cfg.Registry).History
+	history := n.cfg.Registry.History
 	if history == nil {
 		return s
 	}
 	if d := history.Message(body.GetEntity().GetKind(), protoreflect.FullName(typeName(body.GetCommand()))); d != nil {
 		if m := dynamicpb.NewMessage(d); proto.Unmarshal(body.GetCommand().GetValue(), m) == nil {
-			if _, unknown := entity.UnknownField(m); !unknown {
+			if _, unknown := model.UnknownField(m); !unknown {
 				s.command = m
 			}
 		}
@@ -46,10 +46,10 @@ func (n *Node) asRetry(body *writv1.SubmitRequest, keyName string, refusal error
 }
 
 // openRetry makes c look up the key of a refused command. It returns the refusal if there can be no such key.
-func (n *Node) openRetry(c *admission.Call, ref entity.Ref, def *entity.Definition, body *writv1.SubmitRequest, keyName string, refusal error) error {
+func (n *Node) openRetry(c *admission.Call, ref model.Ref, def *model.Definition, body *writv1.SubmitRequest, keyName string, refusal error) error {
 	refusal = n.unlessOutdated(def, refusal)
 	s := n.asRetry(body, keyName, refusal)
-	if s == nil || entity.ReasonOf(refusal) != entity.Invalid {
+	if s == nil || model.ReasonOf(refusal) != model.Invalid {
 		return refusal
 	}
 	if h := def.Command(typeName(body.GetCommand())); h != nil {
@@ -67,10 +67,10 @@ func (n *Node) RecallRemoved(req *nodev1.ForwardRequest, refusal error) (*nodev1
 	if o := req.GetOutcome(); o != nil {
 		name, command, key = o.GetEntity(), o.GetCommandType(), keyOf(o)
 	}
-	if entity.ReasonOf(refusal) != entity.Invalid || n.cfg.Registry.Kind(name.GetKind()) != nil {
+	if model.ReasonOf(refusal) != model.Invalid || n.cfg.Registry.Kind(name.GetKind()) != nil {
 		return nil, refusal
 	}
-	ref, keyName := entity.Ref{Tenant: req.GetTenant(), Kind: name.GetKind(), ID: name.GetId()}, entityext.Of(n.cfg.Registry).KeyName(name.GetKind(), command)
+	ref, keyName := model.Ref{Tenant: req.GetTenant(), Kind: name.GetKind(), ID: name.GetId()}, n.cfg.Registry.KeyName(name.GetKind(), command)
 	if keyName == "" || key == "" || n.checkName("entity's id", ref.ID) != nil {
 		return nil, refusal
 	}
@@ -81,7 +81,7 @@ func (n *Node) RecallRemoved(req *nodev1.ForwardRequest, refusal error) (*nodev1
 	stored, err := store.Key(ref, keyName, []byte(key))
 	var pending *recordv1.Timer
 	if err == nil && stored == nil {
-		pending, err = store.Timer(ref, entity.ReplyTimer(keyName, key))
+		pending, err = store.Timer(ref, model.ReplyTimer(keyName, key))
 	}
 	if err != nil {
 		return nil, n.errUnread(err)
@@ -108,7 +108,7 @@ func (n *Node) RecallRemoved(req *nodev1.ForwardRequest, refusal error) (*nodev1
 	case !sameCommand(s, pending.GetReply().GetKey()):
 		return nil, errKeyReused(nil)
 	}
-	return nil, entity.Errorf(entity.OutcomeUnknown,
+	return nil, model.Errorf(model.OutcomeUnknown,
 		"the command has deferred its reply, which cannot come until kind %q is deployed again: keep the key", ref.Kind)
 }
 
@@ -118,8 +118,8 @@ func replay(s *submit, stored *recordv1.KeyRecord) (*nodev1.ForwardResponse, err
 	switch {
 	case result.GetDecision() == recordv1.Outcome_CANCELLED:
 		return nil, errCancelled()
-	case key.GetFingerprintAlgorithm() != entity.FingerprintAlgorithm:
-		return nil, entity.Errorf(entity.NotExecuted,
+	case key.GetFingerprintAlgorithm() != model.FingerprintAlgorithm:
+		return nil, model.Errorf(model.NotExecuted,
 			"the key was stored with fingerprint algorithm %d, which this node does not know", key.GetFingerprintAlgorithm())
 	case !sameCommand(s, key):
 		return nil, s.errOtherPayload(result)
@@ -144,15 +144,15 @@ func (s *submit) errOtherPayload(first *recordv1.Outcome) error {
 
 // errKeyReused says what became of the key's first command, because sending a corrected copy under a new key
 // would repeat its effect. The outcome is nil while the first command's reply is pending.
-func errKeyReused(first *recordv1.Outcome) *entity.Error {
+func errKeyReused(first *recordv1.Outcome) *model.Error {
 	what, detail := "took effect", "executed"
 	switch {
-	case first == nil || entity.Unfinished(first.GetReason()):
+	case first == nil || model.Unfinished(first.GetReason()):
 		what, detail = "may have taken effect", "unknown"
 	case first.GetDecision() == recordv1.Outcome_REJECTED:
-		return entity.Errorf(entity.KeyReused, "the key was used for another payload, which was rejected: use a new key for a new intent").
-			With(entity.FirstOutcome, "rejected")
+		return model.Errorf(model.KeyReused, "the key was used for another payload, which was rejected: use a new key for a new intent").
+			With(model.FirstOutcome, "rejected")
 	}
-	return entity.Errorf(entity.KeyReused, "the key was used for another payload, which %s: use a new key only if this command should take effect as well", what).
-		With(entity.FirstOutcome, detail)
+	return model.Errorf(model.KeyReused, "the key was used for another payload, which %s: use a new key only if this command should take effect as well", what).
+		With(model.FirstOutcome, detail)
 }

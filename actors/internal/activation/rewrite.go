@@ -10,9 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/apps/journal"
-	"writ/actors/entity"
 	"writ/actors/internal/admission"
-	"writ/base/entityext"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -24,11 +23,11 @@ const (
 )
 
 // upgrading returns a view of the tables in which every entry has its table's current type.
-func upgrading(def *entity.Definition, tables entity.Entries) entity.Entries {
-	if len(entityext.Of(def).TableUpgrades) == 0 {
+func upgrading(def *model.Definition, tables model.Entries) model.Entries {
+	if len(def.TableUpgrades) == 0 {
 		return tables
 	}
-	return journal.Reader(func(from, to string) (*entity.Entry, error) {
+	return journal.Reader(func(from, to string) (*model.Entry, error) {
 		e, err := tables.First(from, to)
 		if e == nil || err != nil {
 			return nil, err
@@ -39,9 +38,9 @@ func upgrading(def *entity.Definition, tables entity.Entries) entity.Entries {
 
 // upgraded converts a table entry that is stored with a former message type to its table's current type. It
 // returns any other entry unchanged.
-func upgraded(def *entity.Definition, e *entity.Entry) (*entity.Entry, error) {
+func upgraded(def *model.Definition, e *model.Entry) (*model.Entry, error) {
 	table, _, _ := strings.Cut(e.Key, "\x00")
-	u, former := entityext.Of(def).TableUpgrades[table][e.Type]
+	u, former := def.TableUpgrades[table][e.Type]
 	if !former {
 		return e, nil
 	}
@@ -49,7 +48,7 @@ func upgraded(def *entity.Definition, e *entity.Entry) (*entity.Entry, error) {
 	if err != nil {
 		return nil, fmt.Errorf("table %s: %w", table, err)
 	}
-	return &entity.Entry{Key: e.Key, Type: string(u.To.Descriptor().FullName()), Data: data}, nil
+	return &model.Entry{Key: e.Key, Type: string(u.To.Descriptor().FullName()), Data: data}, nil
 }
 
 // answerJob answers a call from a batch job when the call has nothing to commit. It first waits for a
@@ -76,7 +75,7 @@ func (t *tables) rewrite(c *admission.Call, job *nodev1.JobCall) {
 		c.Refuse(a.errRead("entity", err))
 		return
 	}
-	handler := entity.NewHandler(func(ctx *entity.Context, _ proto.Message, job *nodev1.JobCall) error {
+	handler := model.NewHandler(func(ctx *model.Run, _ proto.Message, job *nodev1.JobCall) error {
 		next, err := t.upgradeEntries(ctx, string(job.GetNext()))
 		answer.Next = []byte(next)
 		if err != nil {
@@ -111,10 +110,10 @@ func (t *tables) rewrite(c *admission.Call, job *nodev1.JobCall) {
 // upgradeEntries converts one page of table entries from their table's former message types to its current
 // one, and adds the results to the changes in ctx. It starts at the given key, and returns the key at which
 // to continue, or "" at the end.
-func (t *tables) upgradeEntries(ctx *entity.Context, from string) (next string, err error) {
+func (t *tables) upgradeEntries(ctx *model.Run, from string) (next string, err error) {
 	a := t.a
 	entries, bytes := min(rewriteEntries, a.cfg.Limits.Entries), rewriteBytes
-	for _, table := range slices.Sorted(maps.Keys(entityext.Of(a.def).TableUpgrades)) {
+	for _, table := range slices.Sorted(maps.Keys(a.def.TableUpgrades)) {
 		for from = max(from, table+"\x00"); from < table+"\x01"; entries-- {
 			if entries == 0 || bytes <= 0 {
 				return from, nil
@@ -150,8 +149,8 @@ func (a *activation) errLoad(c *admission.Call) error {
 	err := a.node.errUnread(a.loadErr)
 	s, submits := c.Work.(*submit)
 	_, rewrites := c.Work.(*nodev1.JobCall)
-	if _, other := errors.AsType[*entity.OtherStateError](a.loadErr); errors.Is(a.loadErr, errDecode) && !other && (rewrites || submits && s.dryRun) {
-		return err.With(entityext.Unconvertible, "true")
+	if _, other := errors.AsType[*model.OtherStateError](a.loadErr); errors.Is(a.loadErr, errDecode) && !other && (rewrites || submits && s.dryRun) {
+		return err.With(model.Unconvertible, "true")
 	}
 	return err
 }

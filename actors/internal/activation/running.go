@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"writ/actors/entity"
 	"writ/actors/internal/config"
+	"writ/base/model"
 	"writ/base/problem"
 	"writ/base/textutil"
 	writv1 "writ/proto/writ/v1"
@@ -40,7 +40,7 @@ func (n *Node) HungHandlers() (list []*writv1.Problem) {
 }
 
 // HungHandler returns the message of the handler that blocks an entity, or "", and for how long it has run.
-func (n *Node) HungHandler(ref entity.Ref) (message string, since time.Duration) {
+func (n *Node) HungHandler(ref model.Ref) (message string, since time.Duration) {
 	hung := n.running.Select(func(h runningHandler[*Shard]) bool { return h.logged && h.Shard != nil && h.Ref == ref })
 	if len(hung) == 0 {
 		return "", 0

@@ -5,13 +5,13 @@ import (
 	"sync"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 // runningHandler describes a handler that is running. S identifies a shard.
 type runningHandler[S comparable] struct {
 	Shard   S // zero for a query
-	Ref     entity.Ref
+	Ref     model.Ref
 	Message string // the full name of the message's type
 	Since   time.Time
 	logged  bool
@@ -25,7 +25,7 @@ type runningHandlers[S comparable] struct {
 }
 
 // Begin records that a handler has started. The caller must pass the result to End when the handler returns.
-func (h *runningHandlers[S]) Begin(shard S, ref entity.Ref, message string) (position int) {
+func (h *runningHandlers[S]) Begin(shard S, ref model.Ref, message string) (position int) {
 	now := time.Now()
 	h.mu.Lock()
 	defer h.mu.Unlock()

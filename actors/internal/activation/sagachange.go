@@ -11,10 +11,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/apps/saga"
-	"writ/actors/entity"
 	"writ/actors/internal/admission"
-	"writ/base/entityext"
 	"writ/base/metastate"
+	"writ/base/model"
 	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -23,68 +22,68 @@ import (
 
 // This file holds the changes that reach a saga from outside: from the entity's other handlers, and from operators.
 
-// Admit implements entityext.SagaGuard. It applies the signals to copies of their sagas, which sagas.plan stores.
-func (sg *sagas) Admit(signals []entityext.Signal, deletes, command bool) (err error) {
+// Admit implements model.SagaGuard. It applies the signals to copies of their sagas, which sagas.plan stores.
+func (sg *sagas) Admit(signals []model.Signal, deletes, command bool) (err error) {
 	sg.signalled = nil
 	if deletes {
-		if err = sg.checkNoneOpen(); entity.ReasonOf(err) == entity.Invalid {
-			return sagaRejection(entity.SagaOpen, "the entity cannot be deleted while it has an open saga")
+		if err = sg.checkNoneOpen(); model.ReasonOf(err) == model.Invalid {
+			return sagaRejection(model.SagaOpen, "the entity cannot be deleted while it has an open saga")
 		}
 	}
 	for i := 0; i < len(signals) && err == nil; i++ {
 		err = sg.signal(signals[i], command)
 	}
-	if e, ok := errors.AsType[*entity.Error](err); ok && e.Reason == entity.TooLarge {
+	if e, ok := errors.AsType[*model.Error](err); ok && e.Reason == model.TooLarge {
 		return sagaRejection(string(e.Reason), e.Message)
 	} else if ok { // this is the only transient error with which a handler can end
-		return entity.Errorf(entity.NotYet, "%s", e.Message).With(entity.WaitsFor, "SAGA").Retry(time.Second)
+		return model.Errorf(model.NotYet, "%s", e.Message).With(model.WaitsFor, "SAGA").Retry(time.Second)
 	}
 	return err
 }
 
-// Several implements entityext.SagaGuard.
+// Several implements model.SagaGuard.
 func (sg *sagas) Several() (bool, error) {
 	ids, err := sg.openIDs("")
 	return len(ids) > 1, err
 }
 
 func sagaRejection(reason, message string) error {
-	return &entity.Rejection{Code: entity.FailedPrecondition, Reason: reason, Message: message}
+	return &model.Rejection{Code: model.FailedPrecondition, Reason: reason, Message: message}
 }
 
 // checkNoneOpen refuses the deletion of an entity with an open saga, which would drop its undos.
 func (sg *sagas) checkNoneOpen() error {
 	ids, err := sg.openIDs("")
 	if len(ids) > 0 {
-		return entity.Errorf(entity.Invalid, `%v has the open saga %s: wait for its end, or end it with "writ sagas cancel"`, sg.a.ref, ids[0])
+		return model.Errorf(model.Invalid, `%v has the open saga %s: wait for its end, or end it with "writ sagas cancel"`, sg.a.ref, ids[0])
 	}
 	return err
 }
 
-func (sg *sagas) signal(signal entityext.Signal, command bool) error {
+func (sg *sagas) signal(signal model.Signal, command bool) error {
 	h := sg.a.def.Command(signal.Saga)
-	if h == nil || entityext.Of(h).Saga == nil {
+	if h == nil || h.Saga == nil {
 		return sg.a.handlerFailed("it signalled %.128s, which is not a saga of this kind", signal.Saga)
 	}
-	found, err := sg.find(entityext.Of(h).KeyName, signal.Label)
+	found, err := sg.find(h.KeyName, signal.Label)
 	if err != nil {
 		return err
 	}
 	if signal.Step != "" {
-		return sg.pass(found, entityext.Of(h).Saga, signal, command)
+		return sg.pass(found, h.Saga, signal, command)
 	}
-	err = sagaRejection(entity.SagaNotRunning, "there is no open saga to cancel")
+	err = sagaRejection(model.SagaNotRunning, "there is no open saga to cancel")
 	for _, s := range found {
 		switch {
 		case s.AwaitsParent || s.Abandoning != nil:
 		case s.Held:
-			return entity.Errorf(entity.NotExecuted, "the saga is held after a restore, and only an operator can undo it")
+			return model.Errorf(model.NotExecuted, "the saga is held after a restore, and only an operator can undo it")
 		case !s.Irreversible:
 			s.Cancel("a handler")
 			sg.keep(s)
 			err = nil
 		case err != nil:
-			err = sagaRejection(entity.SagaIrreversible, "the saga can no longer be cancelled")
+			err = sagaRejection(model.SagaIrreversible, "the saga can no longer be cancelled")
 		}
 	}
 	if !command {
@@ -121,10 +120,10 @@ func (sg *sagas) keep(s *openSaga) {
 }
 
 // pass gives a signal to the oldest saga that waits for it, or else to the oldest one that may still do so.
-func (sg *sagas) pass(found []*openSaga, declared *appv1.Saga, signal entityext.Signal, command bool) error {
+func (sg *sagas) pass(found []*openSaga, declared *appv1.Saga, signal model.Signal, command bool) error {
 	step, unknown := saga.Planner{Declared: declared}.Name(signal.Step, appv1.Step_STEP)
 	message, unfit := sg.encode("signal", signal.Message)
-	_, mistyped := entityext.ReplyAs(entityext.FindStep(declared, step).GetInput(), message.GetType(), nil)
+	_, mistyped := model.ReplyAs(model.FindStep(declared, step).GetInput(), message.GetType(), nil)
 	if err := cmp.Or(unknown, unfit, mistyped); err != nil {
 		return sg.invalid(signal.Step, err)
 	}
@@ -134,18 +133,18 @@ func (sg *sagas) pass(found []*openSaga, declared *appv1.Saga, signal entityext.
 		return nil
 	}
 	if len(found) == 0 {
-		return sagaRejection(entity.SagaNotRunning, "no saga is running that could wait for this message")
+		return sagaRejection(model.SagaNotRunning, "no saga is running that could wait for this message")
 	}
 	s := found[max(0, slices.IndexFunc(found, func(s *openSaga) bool { return saga.Awaits(s.Saga, step) }))]
 	if saga.LacksNextStep(s.Saga, declared) { // the signal may be meant for that step, under a name that a rollback removes
-		return entity.Errorf(entity.NotExecuted, "the saga is at a step that the deployed version lacks: deploy that step again, or list it as a former name")
+		return model.Errorf(model.NotExecuted, "the saga is at a step that the deployed version lacks: deploy that step again, or list it as a former name")
 	}
 	if !s.hasRoomFor(message) && (s.Held || !saga.Awaits(s.Saga, step)) {
-		reason := entity.NotExecuted
+		reason := model.NotExecuted
 		if !command { // park the lane, which may hold the answer that the saga waits for
-			reason = entity.TooLarge
+			reason = model.TooLarge
 		}
-		return entity.Errorf(reason, "the saga already keeps %d signals for which it does not wait yet, and has no room for one of %d bytes: the limits are %d signals and %d bytes",
+		return model.Errorf(reason, "the saga already keeps %d signals for which it does not wait yet, and has no room for one of %d bytes: the limits are %d signals and %d bytes",
 			len(s.Signals), len(message.GetData()), saga.MaxSignals, saga.MaxSignalBytes)
 	}
 	s.Signal(step, message)
@@ -183,13 +182,13 @@ func (sg *sagas) planChange(d *decision, req *saga.ChangeRequest) error {
 	case err != nil:
 		return err
 	case s == nil:
-		return entity.Errorf(entity.Invalid, "%v has no open saga %q: it may have ended", a.ref, req.GetSaga())
+		return model.Errorf(model.Invalid, "%v has no open saga %q: it may have ended", a.ref, req.GetSaga())
 	case req.GetRevision() != 0 && req.GetRevision() != s.timer.GetSet():
-		return entity.Errorf(entity.Invalid, "saga %s has changed since it was listed: look at it again", s.Id)
+		return model.Errorf(model.Invalid, "saga %s has changed since it was listed: look at it again", s.Id)
 	case len(req.GetReply()) > 0 && req.GetAction() != nodev1.ChangeSagaRequest_SETTLE_HAPPENED:
-		return entity.Errorf(entity.Invalid, "only a call that is settled as happened takes a reply")
+		return model.Errorf(model.Invalid, "only a call that is settled as happened takes a reply")
 	case a.cfg.ClockIsSuspect():
-		return entity.Errorf(entity.NotExecuted, "%s", a.cfg.TimersHeld())
+		return model.Errorf(model.NotExecuted, "%s", a.cfg.TimersHeld())
 	}
 	lost := func(call *recordv1.SagaCall) bool { return sg.mayBeLost(s, call) }
 	err = s.Change(saga.Change{Action: req.GetAction(), Call: req.GetCall(), Epoch: a.cfg.Restore().GetEpoch(), Parent: req.Parent, Lost: lost, Reply: func(at saga.Place) (*recordv1.Payload, error) {
@@ -199,7 +198,7 @@ func (sg *sagas) planChange(d *decision, req *saga.ChangeRequest) error {
 		return sg.suppliedReply(s, at, req.GetReply())
 	}})
 	if err != nil {
-		return entity.Errorf(entity.Invalid, "saga %s of %v: %v", s.Id, a.ref, err)
+		return model.Errorf(model.Invalid, "saga %s of %v: %v", s.Id, a.ref, err)
 	}
 	return sg.decide(d, s, nil, nil)
 }
@@ -215,7 +214,7 @@ func (sg *sagas) mayBeLost(s *openSaga, call *recordv1.SagaCall) bool {
 func (sg *sagas) isInLane(s *openSaga, call *recordv1.SagaCall) bool {
 	const pageEvents, pageBytes = 64, 1 << 20
 	a := sg.a
-	to := entity.Ref{Tenant: a.ref.Tenant, Kind: call.GetKind(), ID: call.GetId()}
+	to := model.Ref{Tenant: a.ref.Tenant, Kind: call.GetKind(), ID: call.GetId()}
 	for from := uint64(0); ; {
 		rows, err := a.shard.Store.Rows(a.ref, to, from, pageEvents, pageBytes)
 		if len(rows) == 0 {
@@ -242,7 +241,7 @@ func (sg *sagas) suppliedReply(s *openSaga, at saga.Place, text []byte) (*record
 		return nil, fmt.Errorf("its next step or its undo reads the reply: supply a %s as JSON", t.Descriptor().FullName())
 	}
 	reply := t.New().Interface()
-	discard := entityext.Of(sg.a.def).SinkDiscards[sinkRequest(at.Call)]
+	discard := sg.a.def.SinkDiscards[sinkRequest(at.Call)]
 	if err := discard.SuppliedReply(text, reply); err != nil {
 		return nil, fmt.Errorf("the reply is not a %s: %w", t.Descriptor().FullName(), err)
 	}

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"writ/actors/apps/saga"
-	"writ/actors/entity"
 	"writ/actors/internal/admission"
+	"writ/base/model"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
@@ -87,11 +87,11 @@ func (sg *sagas) noteAnswer(s *openSaga, event *recordv1.Row, raw *sinkv1.Answer
 	if answer.Queued != 0 && !at.Call.GetSink() { // for a sink, only the wait for a slot counts
 		answer.Queued = max(1, answer.Queued+time.Duration(s.Now-event.GetAcceptedAt()))
 	}
-	switch unserved := raw.GetExpired() || raw.GetWithdrawn() || raw.GetReason() == entity.SagaDeadline; {
+	switch unserved := raw.GetExpired() || raw.GetWithdrawn() || raw.GetReason() == model.SagaDeadline; {
 	case !unserved:
 	case raw.GetExpired() && at.Call.GetDeadline() != s.Deadline: // its own timeout has passed
 		return
-	case raw.GetWithdrawn() && s.Failure.GetReason() != entity.SagaDeadline:
+	case raw.GetWithdrawn() && s.Failure.GetReason() != model.SagaDeadline:
 		return
 	default:
 		answer.Expired = true

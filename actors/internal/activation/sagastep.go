@@ -10,9 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/apps/saga"
-	"writ/actors/entity"
 	"writ/actors/internal/admission"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/observe"
 	"writ/base/record"
 	appv1 "writ/proto/writ/app/v1"
@@ -121,7 +120,7 @@ func (sg *sagas) fail(c *admission.Call, fired *firedTimer, why error) {
 	}
 	s.Now = fired.now.UnixNano()
 	if s.Advance() == nil {
-		c.Refuse(entity.Errorf(entity.NotExecuted, "%v", why))
+		c.Refuse(model.Errorf(model.NotExecuted, "%v", why))
 		return
 	}
 	s.Failed()
@@ -161,7 +160,7 @@ func (sg *sagas) decide(d *decision, s *openSaga, task *saga.Task, parent *recor
 
 // run runs a task's handler, and reports its result to the saga.
 func (sg *sagas) run(d *decision, s *openSaga, task *saga.Task) error {
-	a, declared := sg.a, entityext.FindStep(s.declared, task.Step)
+	a, declared := sg.a, model.FindStep(s.declared, task.Step)
 	if declared == nil {
 		return fmt.Errorf("step %q: %w", task.Step, errUnknownStep)
 	}
@@ -177,7 +176,7 @@ func (sg *sagas) run(d *decision, s *openSaga, task *saga.Task) error {
 	}
 	inv := invocation{handler: s.handler, message: s.handler.Type.New().Interface(), inFlightID: sg.inFlightID(s), step: input}
 	if task.From != nil {
-		inv.emitter = entity.Ref{Tenant: a.ref.Tenant, Kind: task.From.GetKind(), ID: task.From.GetId()}
+		inv.emitter = model.Ref{Tenant: a.ref.Tenant, Kind: task.From.GetKind(), ID: task.From.GetId()}
 	}
 	if err = a.invoke(d, inv); err == nil {
 		result := d.saga
@@ -187,12 +186,12 @@ func (sg *sagas) run(d *decision, s *openSaga, task *saga.Task) error {
 		}
 		return sg.invalid(task.Step, a.blameWorker(sg.accept(s, task, result)))
 	}
-	if rejection, ok := errors.AsType[*entity.Rejection](err); ok && task.Role < appv1.Step_UNDONE {
+	if rejection, ok := errors.AsType[*model.Rejection](err); ok && task.Role < appv1.Step_UNDONE {
 		why, err := a.storedRefusal(rejection)
 		s.Rejected(task, why)
 		return err
 	}
-	if e, _ := errors.AsType[*entity.Error](err); asksToWait(e) {
+	if e, _ := errors.AsType[*model.Error](err); asksToWait(e) {
 		s.Postpone(e.RetryAfter)
 		return nil
 	}
@@ -200,10 +199,10 @@ func (sg *sagas) run(d *decision, s *openSaga, task *saga.Task) error {
 }
 
 // accept reports the result of a successful handler to its saga.
-func (sg *sagas) accept(s *openSaga, task *saga.Task, run *entityext.SagaRun) (err error) {
+func (sg *sagas) accept(s *openSaga, task *saga.Task, run *model.SagaRun) (err error) {
 	switch {
 	case run == nil:
-		return entityext.ErrIgnored
+		return model.ErrIgnored
 	case len(run.Signals) > 0:
 		return errors.New("a step cannot signal or cancel a saga; to undo its own, it rejects")
 	case (task.Role >= appv1.Step_UNDO && run.Next != nil) || (task.Role != appv1.Step_UNDO && run.Undo != nil):
@@ -223,7 +222,7 @@ func (sg *sagas) accept(s *openSaga, task *saga.Task, run *entityext.SagaRun) (e
 }
 
 // stepped appends a step to a saga. The time limit applies unless it is 0 or the step sets one.
-func (sg *sagas) stepped(s *openSaga, name string, next *entityext.Next, timeLimit time.Duration) error {
+func (sg *sagas) stepped(s *openSaga, name string, next *model.Next, timeLimit time.Duration) error {
 	step, err := sg.planner(s).Step(name, next)
 	if err != nil {
 		return err
@@ -239,17 +238,17 @@ func (sg *sagas) stepped(s *openSaga, name string, next *entityext.Next, timeLim
 		return nil
 	}
 	if len(s.Steps) > saga.MaxSteps {
-		return entity.TooMany("steps with something to undo", "of a saga", len(s.Steps), saga.MaxSteps)
+		return model.TooMany("steps with something to undo", "of a saga", len(s.Steps), saga.MaxSteps)
 	}
 	if size := proto.Size(s.Saga); size > saga.MaxBytes {
-		return entity.OverLimit("saga", "of a saga", size, saga.MaxBytes)
+		return model.OverLimit("saga", "of a saga", size, saga.MaxBytes)
 	}
 	return nil
 }
 
 // invalid turns an error in a step's result into the failure of its handler. It keeps nil, and errors with a reason.
 func (sg *sagas) invalid(step string, err error) error {
-	if err == nil || entity.ReasonOf(err) != "" {
+	if err == nil || model.ReasonOf(err) != "" {
 		return err
 	}
 	return sg.a.handlerFailed("step %q: %v", step, err)

@@ -4,8 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 )
 
 const (
@@ -22,8 +21,8 @@ func (sg *sagas) checkStop(s *openSaga, from origin) error {
 	if from.command == nil || s.Finished || !a.stopEndangers(time.Duration(s.TimeLimit)) || !causesCalls(a.cfg.Registry, a.def) {
 		return nil
 	}
-	return entity.Errorf(entity.NotYet, "shard %d begins no saga that may call sinks and has a deadline within a minute, while its nodes are stopping: retry with the same key", a.shard.Number).
-		With(entity.WaitsFor, waitsForRestart).Retry(time.Second)
+	return model.Errorf(model.NotYet, "shard %d begins no saga that may call sinks and has a deadline within a minute, while its nodes are stopping: retry with the same key", a.shard.Number).
+		With(model.WaitsFor, waitsForRestart).Retry(time.Second)
 }
 
 // stopEndangers reports whether a stop may hold the shard's calls for too long for a new saga with that time limit. If
@@ -43,19 +42,19 @@ func (a *activation) stopEndangers(limit time.Duration) bool {
 
 // causesCalls reports whether a kind declares a sink, or may reach one that does. A saga's requests are not declared, so
 // an app reaches its own kinds and those that it emits to, and a compiled kind reaches all.
-func causesCalls(registry *entity.Registry, kind *entity.Definition) bool {
-	senders := []*entityext.Kind{entityext.Of(kind)} // one of each program
+func causesCalls(registry *model.Registry, kind *model.Definition) bool {
+	senders := []*model.Definition{kind} // one of each program
 	seen := map[string]bool{senders[0].App: true}
 	for i := 0; i < len(senders); i++ {
 		for def := range registry.All() {
-			from, to := senders[i], entityext.Of(def)
+			from := senders[i]
 			switch {
-			case from.App != "" && from.App != to.App && !slices.Contains(from.EmitsTo, def.Name()) && !slices.Contains(from.EmitsTo, "*"):
-			case len(to.SinkReplies) > 0:
+			case from.App != "" && from.App != def.App && !slices.Contains(from.EmitsTo, def.Name()) && !slices.Contains(from.EmitsTo, "*"):
+			case len(def.SinkReplies) > 0:
 				return true
-			case !seen[to.App]:
-				seen[to.App] = true
-				senders = append(senders, to)
+			case !seen[def.App]:
+				seen[def.App] = true
+				senders = append(senders, def)
 			}
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"writ/actors/entity"
-	"writ/base/entityext"
 	v1 "writ/test/proto/writ/testing/v1"
 )
 
@@ -13,8 +12,8 @@ func TestASagaCausesCallsThroughUndeclaredRequests(t *testing.T) {
 		k := entity.NewKind[*v1.Told](name)
 		entity.NewCommand[*v1.Told, *v1.Told](entity.Name[*v1.Told](name)).
 			Handle(k, func(_ *entity.Context, state, _ *v1.Told) (*v1.Told, error) { return state, nil })
-		entityext.Of(k.Definition()).App = app
-		entityext.Of(k.Definition()).EmitsTo = emitsTo
+		k.Definition().App = app
+		k.Definition().EmitsTo = emitsTo
 		return k
 	}
 	payment := kind("shop", "payment")

@@ -10,8 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/apps/saga"
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/observe"
 	"writ/base/record"
 	recordv1 "writ/proto/writ/record/v1"
@@ -49,7 +48,7 @@ func (sg *sagas) mayBeSaga(call *recordv1.SagaCall) bool {
 		return true
 	}
 	h := to.Command(call.GetMessage().GetType())
-	return h == nil || entityext.Of(h).Saga != nil
+	return h == nil || h.Saga != nil
 }
 
 func controlPayload(control *recordv1.SagaControl) *recordv1.Payload {
@@ -71,7 +70,7 @@ func (sg *sagas) obey(d *decision, event *recordv1.Row) error {
 	if err != nil {
 		return err
 	}
-	why := saga.Refuse(entity.SagaNotRunning, "the child has ended, probably because an operator has abandoned it")
+	why := saga.Refuse(model.SagaNotRunning, "the child has ended, probably because an operator has abandoned it")
 	if s != nil {
 		why = s.Obey(keptRequest(event), sg.a.cfg.Restore().GetEpoch())
 		if why == nil {

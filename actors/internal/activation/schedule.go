@@ -6,8 +6,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/actors/internal/admission"
+	"writ/base/model"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -18,7 +18,7 @@ import (
 
 // scheduleID identifies a declared schedule.
 type scheduleID struct {
-	ref  entity.Ref
+	ref  model.Ref
 	name string
 }
 

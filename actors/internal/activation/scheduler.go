@@ -171,7 +171,7 @@ func (s *scheduler) endMessage() {
 	}
 }
 
-// Deadline implements entityext.Urgency.
+// Deadline implements model.Urgency.
 func (s *scheduler) Deadline() time.Time {
 	if s.running == nil {
 		return time.Time{}
@@ -179,7 +179,7 @@ func (s *scheduler) Deadline() time.Time {
 	return s.running.Deadline
 }
 
-// Seniority implements entityext.Urgency.
+// Seniority implements model.Urgency.
 func (s *scheduler) Seniority() fair.Seniority {
 	if s.running == nil {
 		return 0
@@ -187,7 +187,7 @@ func (s *scheduler) Seniority() fair.Seniority {
 	return min(s.running.Seniority, fair.Seniority(fair.MaxWait)) // a command whose handler runs has not begun
 }
 
-// Background implements entityext.Urgency.
+// Background implements model.Urgency.
 func (s *scheduler) Background() <-chan struct{} {
 	if s.running != nil && s.running.Class == admission.Client {
 		return nil

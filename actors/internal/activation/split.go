@@ -3,8 +3,8 @@ package activation
 import (
 	"sync/atomic"
 
-	"writ/actors/entity"
 	"writ/actors/internal/config"
+	"writ/base/model"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
@@ -28,7 +28,7 @@ func (h *halfLoads) count(half uint8, commit *recordv1.Commit) {
 }
 
 // halfOf returns which half of its shard's range contains an entity: 0 or 1.
-func halfOf(cfg *config.Config, shard uint32, ref entity.Ref) uint8 {
+func halfOf(cfg *config.Config, shard uint32, ref model.Ref) uint8 {
 	tree := cfg.Map().Tree()
 	if tree == 0 {
 		return 0

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"testing"
 
-	"writ/actors/entity"
 	"writ/actors/internal/config"
+	"writ/base/model"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
@@ -15,9 +15,9 @@ func TestQuieterHalfTellsAHotEntityFromABusyShard(t *testing.T) {
 	const number = 8 // a descendant that the map does not have
 	shards, s := sharding.Unsplit(1), &Shard{}
 	cfg := &config.Config{Map: func() sharding.Map { return shards }}
-	var owned []entity.Ref
+	var owned []model.Ref
 	for i := 0; len(owned) < 1000; i++ {
-		ref := entity.Ref{Tenant: "t", Kind: "k", ID: fmt.Sprint(i)}
+		ref := model.Ref{Tenant: "t", Kind: "k", ID: fmt.Sprint(i)}
 		if owns, _ := cfg.Owns(number, ref); owns {
 			owned = append(owned, ref)
 			s.changes.count(halfOf(cfg, number, ref), &recordv1.Commit{})

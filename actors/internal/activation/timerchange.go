@@ -5,10 +5,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/nanos"
 	"writ/actors/internal/timerqueue"
+	"writ/base/model"
 	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -59,7 +59,7 @@ func (t *timers) reset(c *admission.Call, name string, timer *recordv1.Timer) {
 	if repeats(timer) {
 		after, err := occurrenceFinder(timer)
 		if err != nil {
-			c.Refuse(entity.Errorf(entity.NotExecuted, "timer %q cannot be reset on node %s: %v", name, t.a.cfg.Node, err))
+			c.Refuse(model.Errorf(model.NotExecuted, "timer %q cannot be reset on node %s: %v", name, t.a.cfg.Node, err))
 			return
 		}
 		due = after(now)
@@ -78,26 +78,26 @@ func (t *timers) checkChange(req *nodev1.ChangeTimerRequest, timer *recordv1.Tim
 	undeclared := role == record.Schedule && (a.def == nil || a.def.Schedule(a.ref, name) == nil)
 	switch {
 	case action < nodev1.ChangeTimerRequest_RETRY || action > nodev1.ChangeTimerRequest_RESET:
-		return entity.Errorf(entity.Invalid, "the action must be RETRY, FIRE, CANCEL or RESET")
+		return model.Errorf(model.Invalid, "the action must be RETRY, FIRE, CANCEL or RESET")
 	case timer == nil:
-		return entity.Errorf(entity.Invalid, "%v has no timer %q: it may have fired or been cancelled", a.ref, name)
+		return model.Errorf(model.Invalid, "%v has no timer %q: it may have fired or been cancelled", a.ref, name)
 	case timer.GetSet() != req.GetSet():
-		return entity.Errorf(entity.Invalid, "timer %q has fired or was set again since it was listed", name)
+		return model.Errorf(model.Invalid, "timer %q has fired or was set again since it was listed", name)
 	case action == nodev1.ChangeTimerRequest_CANCEL && !rules.Cancellable && !undeclared,
 		action == nodev1.ChangeTimerRequest_FIRE && !rules.Fireable:
-		return entity.Errorf(entity.Invalid, "timer %q holds %s: %s", name, rules.Holds, rules.Instead)
+		return model.Errorf(model.Invalid, "timer %q holds %s: %s", name, rules.Holds, rules.Instead)
 	case action == nodev1.ChangeTimerRequest_RESET && !repeats(timer) && timer.GetSetAt() <= a.cfg.Clock().UnixNano():
-		return entity.Errorf(entity.Invalid,
+		return model.Errorf(model.Invalid,
 			`timer %q does not repeat and is not ahead, so it cannot be reset: "writ timers fire" runs it now`, name)
 	case action == nodev1.ChangeTimerRequest_RESET && timerqueue.Due(timer) <= a.cfg.Clock().UnixNano():
-		return entity.Errorf(entity.Invalid, "timer %q is already due, and a reset would drop that occurrence", name)
+		return model.Errorf(model.Invalid, "timer %q is already due, and a reset would drop that occurrence", name)
 	case action == nodev1.ChangeTimerRequest_RETRY && timer.GetNext() >= timer.GetDue() && timer.GetAttempts() == 0 &&
 		timer.GetDue() > a.cfg.Clock().UnixNano():
-		return entity.Errorf(entity.Invalid,
+		return model.Errorf(model.Invalid,
 			`timer %q is not due yet, so there is nothing to retry: "writ timers fire" runs it early`, name)
 	}
 	if action != nodev1.ChangeTimerRequest_CANCEL && a.cfg.ClockIsSuspect() {
-		return entity.Errorf(entity.NotExecuted, "%s", a.cfg.TimersHeld())
+		return model.Errorf(model.NotExecuted, "%s", a.cfg.TimersHeld())
 	}
 	return a.checkCapacity()
 }

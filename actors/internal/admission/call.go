@@ -5,9 +5,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/actors/entity"
 	"writ/actors/internal/config"
 	"writ/base/fair"
+	"writ/base/model"
 	"writ/base/task"
 )
 
@@ -15,7 +15,7 @@ import (
 // Runtime method that created it to the shard actor, and then to an activation. Only its current owner
 // accesses it, and it is answered exactly once.
 type Call struct {
-	Ref entity.Ref
+	Ref model.Ref
 	// Work is the request. The activation chooses its action by the type of this value.
 	Work any
 	// Class is set by the shard actor.
@@ -66,10 +66,10 @@ func (c *Call) Answer(value any, err error) {
 		c.shard.leave(c)
 	}
 	if err != nil {
-		c.Metrics.Add(config.Refused, string(entity.ReasonOf(err)), 1)
+		c.Metrics.Add(config.Refused, string(model.ReasonOf(err)), 1)
 	}
 	if err != nil && c.Retried {
-		c.Metrics.Add(config.ClientRefused, string(entity.ReasonOf(err)), 1)
+		c.Metrics.Add(config.ClientRefused, string(model.ReasonOf(err)), 1)
 	}
 	if c.Done != nil {
 		c.Done(Answer{value, err})
@@ -114,8 +114,8 @@ func (c *Call) Abandoned(now time.Time) bool {
 }
 
 // ErrAbandoned returns the answer to a call whose caller has stopped waiting.
-func ErrAbandoned() *entity.Error {
-	return entity.Errorf(entity.NotExecuted, "the deadline passed, or the caller cancelled, before the call was started")
+func ErrAbandoned() *model.Error {
+	return model.Errorf(model.NotExecuted, "the deadline passed, or the caller cancelled, before the call was started")
 }
 
 // EnterShard counts the call in g, one of its shard's counters of work in progress. If the call would exceed
@@ -176,12 +176,12 @@ func EntityCalls(limits *config.Limits) Bound { return Bound{"EntityCalls", int6
 const retryOverload = 200 * time.Millisecond
 
 // Overloaded returns the error for work that is refused because a limit is reached.
-func Overloaded(full Bound, format string, args ...any) *entity.Error {
-	return entity.Overload(config.LimitName(full.Field), full.Max, format, args...).Retry(retryOverload)
+func Overloaded(full Bound, format string, args ...any) *model.Error {
+	return model.Overload(config.LimitName(full.Field), full.Max, format, args...).Retry(retryOverload)
 }
 
 // ErrCrowded returns the error for a call to an entity that has reached a limit on its work in progress.
-func ErrCrowded(full Bound) *entity.Error {
+func ErrCrowded(full Bound) *model.Error {
 	return Overloaded(full, "the entity has too much work in progress")
 }
 

@@ -3,8 +3,8 @@ package admission
 import (
 	"sync/atomic"
 
-	"writ/actors/entity"
 	"writ/base/fair"
+	"writ/base/model"
 )
 
 // Gauge counts work in progress and its bytes. It is safe for concurrent use.
@@ -53,7 +53,7 @@ type SharedGauge struct {
 }
 
 // kindOf returns the owner for the pools that are shared by kind and tenant.
-func kindOf(ref entity.Ref) fair.Owner { return fair.Owner{Tenant: ref.Tenant, Kind: ref.Kind} }
+func kindOf(ref model.Ref) fair.Owner { return fair.Owner{Tenant: ref.Tenant, Kind: ref.Kind} }
 
 // enter moves a call to g from the SharedGauge that counts it, if any. Its result is that of [Gauge.enter].
 func (g *SharedGauge) enter(c *Call, maxItems, maxBytes Bound) (full *Bound) {

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/actors/entity"
 	"writ/base/fair"
+	"writ/base/model"
 	"writ/base/problem"
 	writv1 "writ/proto/writ/v1"
 )
@@ -84,7 +84,7 @@ func (m *Memory) Searches() *Pool { return &m.searches }
 
 // RequestForSink is like [Pool.Request], but uses a pool of the sink to.Kind, so that a sink that hangs delays no
 // other.
-func (m *Memory) RequestForSink(to entity.Ref, bytes int64, granted func(*Loan)) *Loan {
+func (m *Memory) RequestForSink(to model.Ref, bytes int64, granted func(*Loan)) *Loan {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	name := sinkPool{to.Kind, bytes >= LargeWork}
@@ -236,7 +236,7 @@ func (p *Pool) measure(l *Loan) {
 // refuse counts a refusal, and returns its error. The caller holds mu.
 func (p *Pool) refuse(now time.Time, w fair.Work) error {
 	limit, cause := p.memory.bottleneck()
-	return entity.Errorf(entity.Overloaded, "the node is overloaded, because %s: retry later with the same key", cause).
+	return model.Errorf(model.Overloaded, "the node is overloaded, because %s: retry later with the same key", cause).
 		With("limit", limit).Retry(p.bound.Refuse(now, w))
 }
 
@@ -293,7 +293,7 @@ type Loan struct {
 
 // Request queues a request for memory. The callback runs once the bytes are reserved, and must not block or
 // use the pool. The caller must hold no other memory while it waits, or waiting could deadlock.
-func (p *Pool) Request(owner entity.Ref, bytes int64, granted func(*Loan)) *Loan {
+func (p *Pool) Request(owner model.Ref, bytes int64, granted func(*Loan)) *Loan {
 	return p.enqueue(&Loan{owner: kindOf(owner), bytes: bytes, granted: granted})
 }
 
@@ -337,7 +337,7 @@ func (p *Pool) enqueue(l *Loan) *Loan {
 }
 
 // Await is like Request, but blocks until the bytes are reserved. It returns nil if ctx ends first.
-func (p *Pool) Await(ctx context.Context, owner entity.Ref, bytes int64) *Loan {
+func (p *Pool) Await(ctx context.Context, owner model.Ref, bytes int64) *Loan {
 	granted := make(chan struct{})
 	l := p.Request(owner, bytes, func(*Loan) { close(granted) })
 	select {
@@ -350,7 +350,7 @@ func (p *Pool) Await(ctx context.Context, owner entity.Ref, bytes int64) *Loan {
 }
 
 // Lend reserves memory at once, even if the pool is full. It is for work that the pool has admitted already.
-func (p *Pool) Lend(owner entity.Ref, bytes int64) *Loan {
+func (p *Pool) Lend(owner model.Ref, bytes int64) *Loan {
 	l := &Loan{pool: p, owner: kindOf(owner), bytes: bytes, lent: true}
 	p.lent.Add(bytes)
 	p.mu.Lock()
@@ -407,7 +407,7 @@ func (l *Loan) Return() {
 // neither an allocation nor, while the pool has plenty of room, a lock.
 type Reservation struct {
 	// Owner must be set before the first use.
-	Owner  *entity.Ref
+	Owner  *model.Ref
 	packed atomic.Int64 // from the high bits to the low ones: the bytes, inShares and the pool's index
 }
 

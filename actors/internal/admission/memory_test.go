@@ -5,10 +5,10 @@ import (
 	"testing"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
-var owner = entity.Ref{Tenant: "t", Kind: "k"}
+var owner = model.Ref{Tenant: "t", Kind: "k"}
 
 const poolBytes = 1 << 20
 

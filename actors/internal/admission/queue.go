@@ -5,9 +5,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/actors/entity"
 	"writ/actors/internal/small"
 	"writ/base/fair"
+	"writ/base/model"
 )
 
 // Queue holds the calls that wait for one entity, in one line for each Class. The shard actor adds calls, and the
@@ -115,7 +115,7 @@ func (q *Queue) admits(now time.Time, c *Call) bool {
 // refuse counts a refusal, and returns its error.
 func (q *Queue) refuse(now time.Time, c *Call) error {
 	q.recent.at(now).refused++
-	return entity.Errorf(entity.Overloaded, "the entity is too busy to answer in time: retry later with the same key").
+	return model.Errorf(model.Overloaded, "the entity is too busy to answer in time: retry later with the same key").
 		With("limit", "entities.Delay").Retry(q.bound.Refuse(now, c.work()))
 }
 

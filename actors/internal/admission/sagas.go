@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"writ/actors/entity"
 	"writ/base/fair"
+	"writ/base/model"
 	"writ/base/problem"
 	writv1 "writ/proto/writ/v1"
 )
@@ -239,7 +239,7 @@ func (s *Sagas) Admit(now time.Time, saga NewSaga, call *Call) error {
 		if e.wait <= max(saga.Limit/8, min(saga.Limit/3, 2*time.Second)) {
 			return nil
 		}
-		return errSagas(entity.NotExecuted, e.slowest).Retry(time.Second)
+		return errSagas(model.NotExecuted, e.slowest).Retry(time.Second)
 	}
 	work := fair.Work{
 		Owner:     deadlineClass(saga.Limit),
@@ -255,7 +255,7 @@ func (s *Sagas) Admit(now time.Time, saga NewSaga, call *Call) error {
 		return nil
 	}
 	c.used = now
-	return errSagas(entity.Overloaded, e.slowest).Retry(c.bound.Refuse(now, work))
+	return errSagas(model.Overloaded, e.slowest).Retry(c.bound.Refuse(now, work))
 }
 
 // deadlineClass groups time limits that differ by less than a factor of two. An overload restricts only the classes
@@ -264,8 +264,8 @@ func deadlineClass(limit time.Duration) fair.Owner {
 	return fair.Owner{ID: strconv.Itoa(bits.Len64(uint64(limit)))}
 }
 
-func errSagas(reason entity.Reason, destination string) *entity.Error {
-	return entity.Errorf(reason, "a new saga would wait too long, because the open ones queue for %q: retry later with the same key", destination).
+func errSagas(reason model.Reason, destination string) *model.Error {
+	return model.Errorf(reason, "a new saga would wait too long, because the open ones queue for %q: retry later with the same key", destination).
 		With("limit", SagasLimit)
 }
 

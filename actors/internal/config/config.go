@@ -10,10 +10,10 @@ import (
 	"github.com/cenkalti/backoff/v5"
 
 	"writ/actors/apps/journal"
-	"writ/actors/entity"
 	"writ/actors/sink"
 	"writ/base/format"
 	"writ/base/metastate"
+	"writ/base/model"
 	"writ/base/observe"
 	"writ/base/task"
 	nodev1 "writ/proto/writ/node/v1"
@@ -26,7 +26,7 @@ type Config struct {
 	// Node is this node's name. It appears in error messages.
 	Node string
 	// Registry holds the kinds of this node.
-	Registry *entity.Registry
+	Registry *model.Registry
 	// Map returns the cluster's shards, or an empty map while they are not known. The field may be nil. An
 	// outdated map is harmless, because each shard checks by itself whether an entity is in its range.
 	Map func() sharding.Map
@@ -102,7 +102,7 @@ type Config struct {
 	// Tick is the interval of the shard actors' housekeeping. The default is 1 s, or less if Passivation is
 	// short. Tests in virtual time set a longer interval, so that simulated days pass quickly.
 	Tick time.Duration
-	// Admit is called before every client call. If it returns an error, which must be an *entity.Error, the
+	// Admit is called before every client call. If it returns an error, which must be a *model.Error, the
 	// call is refused with it. It may be nil.
 	Admit func(shard uint32) error
 	// Capped is called before every command. If it returns an error, the command is refused. Shed reports
@@ -229,7 +229,7 @@ func (c Config) Validate() error {
 }
 
 // WindowOf returns how long the idempotency keys of a kind are remembered.
-func (c *Config) WindowOf(def *entity.Definition) time.Duration {
+func (c *Config) WindowOf(def *model.Definition) time.Duration {
 	if c.Window != nil {
 		if d := c.Window(def.Name()); d > 0 {
 			return d
@@ -248,7 +248,7 @@ func (c *Config) WindowOf(def *entity.Definition) time.Duration {
 //
 // For example, a client cancels a key, the cancellation expires, and then the delayed command arrives. The
 // command is still refused.
-func (c *Config) Allowance(def *entity.Definition) time.Duration {
+func (c *Config) Allowance(def *model.Definition) time.Duration {
 	return metastate.Allowance(c.WindowOf(def))
 }
 
@@ -303,10 +303,10 @@ func (c *Config) TimersHeld() string {
 func (c *Config) ClockIsSuspect() bool { return c.ClockSuspect != nil && c.ClockSuspect() }
 
 // ShardOf returns the shard of an entity, or 0 while the shard map is not known.
-func (c *Config) ShardOf(ref entity.Ref) uint32 { return c.Map().Locate(ref) }
+func (c *Config) ShardOf(ref model.Ref) uint32 { return c.Map().Locate(ref) }
 
 // Owns reports whether an entity is in a shard's range. known is false until the cluster has shards.
-func (c *Config) Owns(shard uint32, ref entity.Ref) (owns, known bool) {
+func (c *Config) Owns(shard uint32, ref model.Ref) (owns, known bool) {
 	tree := c.Map().Tree()
 	return tree != 0 && shardmap.Owns(tree, shard, ref), tree != 0
 }

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"unicode/utf8"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 // Limits bound the runtime's input and the output of handlers. Sizes are in
@@ -129,7 +129,7 @@ func (l Limits) Validate() error {
 		{"Proposals", int64(l.Proposals)},
 		{"ProposalBytes", int64(l.ProposalBytes)},
 	} {
-		errs = append(errs, entity.CheckLimit(LimitName(v.field), v.value))
+		errs = append(errs, model.CheckLimit(LimitName(v.field), v.value))
 	}
 	if largest := l.State + max(l.Event, l.Reply); l.Record < largest {
 		errs = append(errs,
@@ -155,12 +155,12 @@ func LimitName(field string) string { return "entities." + field }
 
 // TooLarge returns the error for something that exceeds a size limit. The second argument names the field of
 // Limits that holds this limit.
-func TooLarge(what, field string, size, limit int) *entity.Error {
-	return entity.OverLimit(what, LimitName(field), size, limit)
+func TooLarge(what, field string, size, limit int) *model.Error {
+	return model.OverLimit(what, LimitName(field), size, limit)
 }
 
 // ValidRef reports whether an entity with this name can exist.
-func (l Limits) ValidRef(ref entity.Ref) bool {
+func (l Limits) ValidRef(ref model.Ref) bool {
 	return ValidName(ref.Tenant, l.Name) && ValidName(ref.Kind, MaxKindName) && ValidName(ref.ID, l.Name)
 }
 

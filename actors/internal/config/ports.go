@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -37,32 +37,32 @@ type Leadership interface {
 // Store is the part of a shard's applied state that entities and relays read. All methods may be called at any
 // time from any goroutine. A lookup of something that does not exist returns nil and no error.
 type Store interface {
-	Entity(ref entity.Ref) (*recordv1.EntityRecord, error)
+	Entity(ref model.Ref) (*recordv1.EntityRecord, error)
 	// EntityWithin is like Entity, and also returns the record's stored size. If that exceeds maxBytes, it does
 	// not read the record, and returns nil.
-	EntityWithin(ref entity.Ref, maxBytes int64) (rec *recordv1.EntityRecord, size int64, err error)
-	Key(ref entity.Ref, commandType string, key []byte) (*recordv1.KeyRecord, error)
-	Applied(destination, source entity.Ref) (*recordv1.Applied, error)
+	EntityWithin(ref model.Ref, maxBytes int64) (rec *recordv1.EntityRecord, size int64, err error)
+	Key(ref model.Ref, commandType string, key []byte) (*recordv1.KeyRecord, error)
+	Applied(destination, source model.Ref) (*recordv1.Applied, error)
 	// WaitingLanes yields the given emitter's lanes that hold unacknowledged events. The callback must not use
 	// the store.
-	WaitingLanes(source entity.Ref, yield func(destination entity.Ref, lane *recordv1.Lane)) error
-	Lane(source, destination entity.Ref) (*recordv1.Lane, error)
-	Rows(source, destination entity.Ref, from uint64, maxEvents, maxBytes int) ([]*recordv1.Row, error)
+	WaitingLanes(source model.Ref, yield func(destination model.Ref, lane *recordv1.Lane)) error
+	Lane(source, destination model.Ref) (*recordv1.Lane, error)
+	Rows(source, destination model.Ref, from uint64, maxEvents, maxBytes int) ([]*recordv1.Row, error)
 	// ScanOutbox yields up to limit active lanes that hold events for the given kind, or for any kind if that
 	// is "". They are ordered by emitter. It starts at the given position, and returns the position of the
 	// next page, or "" at the end.
-	ScanOutbox(kind, from string, limit int, yield func(source, destination entity.Ref)) (string, error)
-	FirstEntry(ref entity.Ref, from, to string) (*entity.Entry, error)
-	CountEntries(ref entity.Ref, limit int) (int, error)
+	ScanOutbox(kind, from string, limit int, yield func(source, destination model.Ref)) (string, error)
+	FirstEntry(ref model.Ref, from, to string) (*model.Entry, error)
+	CountEntries(ref model.Ref, limit int) (int, error)
 	// PinEntity returns an entity's record and its tables at the same version. The tables can be read until
 	// ctx ends.
-	PinEntity(ctx context.Context, ref entity.Ref) (*recordv1.EntityRecord, entity.Entries, error)
-	Timer(ref entity.Ref, name string) (*recordv1.Timer, error)
-	TimerNames(ref entity.Ref, limit int) ([]string, error)
+	PinEntity(ctx context.Context, ref model.Ref) (*recordv1.EntityRecord, model.Entries, error)
+	Timer(ref model.Ref, name string) (*recordv1.Timer, error)
+	TimerNames(ref model.Ref, limit int) ([]string, error)
 	// ReplyTimers returns the names of the timers that hold pending replies.
-	ReplyTimers(ref entity.Ref) ([]string, error)
+	ReplyTimers(ref model.Ref) ([]string, error)
 	// TimersNamed returns the names of the timers that have the given prefix and length.
-	TimersNamed(ref entity.Ref, prefix string, length int) ([]string, error)
+	TimersNamed(ref model.Ref, prefix string, length int) ([]string, error)
 	// KeyHorizon returns the acceptance times up to which idempotency keys may have expired, for three groups
 	// of keys:
 	//   - dated: the keys of this kind's commands that had an issued_at;
@@ -77,14 +77,14 @@ type Store interface {
 	Backlogged() bool
 	AwaitFlush(ctx context.Context) error
 
-	Fence(source entity.Ref) ([]byte, error)
-	SequenceFloor(ref entity.Ref) (uint64, error)
+	Fence(source model.Ref) ([]byte, error)
+	SequenceFloor(ref model.Ref) (uint64, error)
 	// Dropped reports whether the deletion of an entity has left table entries or timers.
-	Dropped(ref entity.Ref) (bool, error)
+	Dropped(ref model.Ref) (bool, error)
 
 	// LaneFloor returns an upper bound of the sequence numbers used by the given emitter's removed lanes. It
 	// returns 0 if the emitter's new lanes can begin at 1.
-	LaneFloor(source entity.Ref) (uint64, error)
+	LaneFloor(source model.Ref) (uint64, error)
 }
 
 // Transport carries a batch of events to the leader of their destinations' shard.
@@ -92,7 +92,7 @@ type Store interface {
 // DeliverBatch calls answered for each lane as soon as that lane has an answer or an error. It makes these
 // calls from one goroutine at a time, and never after it has returned. Only the first call for a lane counts,
 // and the returned error applies to the lanes that got no call. An error is transient: the delivery is
-// retried, but not before the RetryAfter of an *entity.Error. The events are shared and must not be modified.
+// retried, but not before the RetryAfter of a *model.Error. The events are shared and must not be modified.
 type Transport interface {
 	DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered func(lane int, answer *nodev1.DeliverResponse, err error)) error
 }
@@ -115,7 +115,7 @@ type Freshness func(shard uint32) (logIndex uint64, age time.Duration)
 // Metrics receives the runtime's counts. It is called from many goroutines and must not block.
 type Metrics interface {
 	// Add increases a counter by n. The label depends on the counter. For Refused and ClientRefused it is an
-	// entity.Reason. For Attempts and Parks it is the kind of refusal. For TimersFired and TimersSkipped it says how late the
+	// model.Reason. For Attempts and Parks it is the kind of refusal. For TimersFired and TimersSkipped it says how late the
 	// timer was. For PurgeSteps it is the step, for IdleLanesRemoved it is "source" or "destination", and for
 	// RepliesCompleted it says what ended the reply. For SagasEnded it is the saga's state. It is empty for all
 	// other counters.

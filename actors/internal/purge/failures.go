@@ -6,8 +6,8 @@ import (
 	"slices"
 	"sync"
 
-	"writ/actors/entity"
 	"writ/actors/internal/relay"
+	"writ/base/model"
 	"writ/base/textutil"
 )
 
@@ -23,14 +23,14 @@ type Failures struct {
 }
 
 // Of returns the reason why the latest attempt to remove a lane failed, or "".
-func (f *Failures) Of(source, destination entity.Ref) string {
+func (f *Failures) Of(source, destination model.Ref) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.byLane[laneName{source, destination}]
 }
 
 // Lanes calls yield for each lane that could not be removed, in a fixed order, until yield returns false.
-func (f *Failures) Lanes(yield func(source, destination entity.Ref) bool) {
+func (f *Failures) Lanes(yield func(source, destination model.Ref) bool) {
 	f.mu.Lock()
 	names := slices.SortedFunc(maps.Keys(f.byLane), compareLanes)
 	f.mu.Unlock()

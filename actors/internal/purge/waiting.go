@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/relay"
+	"writ/base/model"
 	"writ/base/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -26,8 +26,8 @@ import (
 const askedAtOnce = 8
 
 // planExpiry plans to delete an idle entity, unless it has undelivered events.
-func (p *pass) planExpiry(ref entity.Ref, version uint64) error {
-	waiting, err := p.Store.Destinations(ref, entity.Ref{}, true, 1)
+func (p *pass) planExpiry(ref model.Ref, version uint64) error {
+	waiting, err := p.Store.Destinations(ref, model.Ref{}, true, 1)
 	if err != nil || len(waiting) > 0 {
 		return err
 	}
@@ -52,7 +52,7 @@ func (p *pass) planQuestions(after laneName) error {
 
 // expireIdle deletes the planned entities that wait for no answer.
 func (p *pass) expireIdle(ctx context.Context) (failed error) {
-	waiting, unreachable := map[entity.Ref]bool{}, map[uint32]bool{}
+	waiting, unreachable := map[model.Ref]bool{}, map[uint32]bool{}
 	for len(p.calls) > 0 {
 		unanswered, err := p.unanswered(ctx, p.calls, unreachable)
 		for lane := range unanswered {

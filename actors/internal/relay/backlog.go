@@ -8,10 +8,10 @@ import (
 	"sync"
 	"time"
 
-	"writ/actors/entity"
 	"writ/actors/internal/actorsystem"
 	"writ/actors/internal/config"
 	"writ/base/fair"
+	"writ/base/model"
 )
 
 const (
@@ -32,7 +32,7 @@ const (
 )
 
 // LaneName identifies a lane.
-type LaneName struct{ Source, Destination entity.Ref }
+type LaneName struct{ Source, Destination model.Ref }
 
 // Page is a list of lanes that have events in the stored outbox, ordered by emitter.
 type Page struct {
@@ -150,7 +150,7 @@ func (b *Backlog) takeOver() {
 // read returns one page of the waiting lanes to a kind, or to all kinds if that is "". If it fails, it waits
 // before it returns, so that the caller can try again at once.
 func (b *Backlog) read(kind, from string, limit int) (lanes []LaneName, next string, ok bool) {
-	next, err := b.Store.ScanOutbox(kind, from, limit, func(source, destination entity.Ref) {
+	next, err := b.Store.ScanOutbox(kind, from, limit, func(source, destination model.Ref) {
 		lanes = append(lanes, LaneName{source, destination})
 	})
 	if err != nil {
@@ -280,7 +280,7 @@ func (b *Backlog) roomToResume(d *destination) int64 {
 
 // enter counts a lane that becomes busy. If there is no room, it sets the lane aside and returns false. A
 // lane that an operator changes always enters.
-func (b *Backlog) enter(source entity.Ref, l *Lane) bool {
+func (b *Backlog) enter(source model.Ref, l *Lane) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	d, extra := b.destination(l.to.Kind), int64(0)
@@ -299,7 +299,7 @@ func (b *Backlog) enter(source entity.Ref, l *Lane) bool {
 }
 
 // count adds a lane to those in memory. The caller holds mu.
-func (b *Backlog) count(d *destination, source entity.Ref, l *Lane) {
+func (b *Backlog) count(d *destination, source model.Ref, l *Lane) {
 	b.clearAlarm(d, LaneName{source, l.to})
 	if l.resumed {
 		d.resumed++

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"context"
 
-	"writ/actors/entity"
 	"writ/actors/internal/config"
 	"writ/actors/internal/small"
+	"writ/base/model"
 	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -15,7 +15,7 @@ import (
 // Change is an operator's request to pause or resume a lane, or to skip its first event. The field To is the
 // lane's destination. A Change without an Update only ends the lane's backoff.
 type Change struct {
-	To     entity.Ref
+	To     model.Ref
 	Update *recordv1.LaneUpdate
 	Err    error // the commit result
 }
@@ -28,7 +28,7 @@ type Change struct {
 // the lane. The caller may still propose the skip at the emitter, whose state machine then either refuses it
 // or finds that it is already done.
 func (s *Sender) SkipAtDestination(
-	ctx context.Context, leadership config.Leadership, store config.Store, source, destination entity.Ref, sequence uint64,
+	ctx context.Context, leadership config.Leadership, store config.Store, source, destination model.Ref, sequence uint64,
 ) (taken bool, err error) {
 	// Take the delivery's stamp before reading the lane. Otherwise the stamp could be newer than a purge of
 	// the destination's applied mark, and a duplicate would go unrecognized; see job.read.
@@ -53,14 +53,14 @@ func (s *Sender) SkipAtDestination(
 	answer, err := DeliverOne(ctx, cfg.Transport, &nodev1.DeliverRequest{Rows: withOpening(events, lane), Stamp: stamp})
 	switch {
 	case err != nil:
-		return false, entity.Errorf(entity.OutcomeUnknown,
+		return false, model.Errorf(model.OutcomeUnknown,
 			"whether %v has skipped the event is not known (%v): repeat the skip", destination, err)
 	case answer.GetApplied() < sequence:
-		return false, entity.Errorf(entity.NotExecuted,
+		return false, model.Errorf(model.NotExecuted,
 			"%v has applied the lane only up to event %d, so event %d cannot be skipped: run writ audit --deep for details",
 			destination, answer.GetApplied(), sequence)
 	case answer.GetSkipped() != sequence:
-		return false, entity.Errorf(entity.Invalid,
+		return false, model.Errorf(model.Invalid,
 			"%v has applied event %d: replay or resume the lane, and it will be acknowledged", destination, sequence)
 	}
 	return true, nil
@@ -69,7 +69,7 @@ func (s *Sender) SkipAtDestination(
 // DeliverInstead delivers another payload as a lane's first unacknowledged event, which has the given sequence number.
 // The destination applies each number once, so the stored event then counts as a duplicate.
 func (s *Sender) DeliverInstead(
-	ctx context.Context, leadership config.Leadership, store config.Store, source, destination entity.Ref, sequence uint64, event *recordv1.Payload,
+	ctx context.Context, leadership config.Leadership, store config.Store, source, destination model.Ref, sequence uint64, event *recordv1.Payload,
 ) error {
 	stamp := stampOf(leadership, s.ticks.Load()) // before the lane is read, as in SkipAtDestination
 	lane, err := store.Lane(source, destination)
@@ -81,34 +81,34 @@ func (s *Sender) DeliverInstead(
 		return err
 	}
 	if lane.GetConfirmed()+1 != sequence || len(events) == 0 || events[0].GetLaneSequence() != sequence || events[0].GetEvent() == nil {
-		return entity.Errorf(entity.Invalid, "event %d is no longer the first waiting event of the lane", sequence)
+		return model.Errorf(model.Invalid, "event %d is no longer the first waiting event of the lane", sequence)
 	}
 	events[0].Event = event
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.SendTimeout)
 	defer cancel()
 	switch answer, err := DeliverOne(ctx, s.cfg.Transport, &nodev1.DeliverRequest{Rows: withOpening(events, lane), Stamp: stamp}); {
 	case err != nil:
-		return entity.Errorf(entity.OutcomeUnknown, "whether %v has applied the event is not known (%v): repeat the command", destination, err)
+		return model.Errorf(model.OutcomeUnknown, "whether %v has applied the event is not known (%v): repeat the command", destination, err)
 	case answer.GetApplied() < sequence:
-		return entity.Errorf(entity.Invalid, "%v has not applied the event: %s", destination, cmp.Or(answer.GetRefusal().GetReason(), "run writ audit --deep for details"))
+		return model.Errorf(model.Invalid, "%v has not applied the event: %s", destination, cmp.Or(answer.GetRefusal().GetReason(), "run writ audit --deep for details"))
 	}
 	return nil
 }
 
 // checkSkip refuses a skip that would leave a saga without its answer. An entity answers a skipped request itself.
-func checkSkip(store config.Store, source entity.Ref, event *recordv1.Row) error {
+func checkSkip(store config.Store, source model.Ref, event *recordv1.Row) error {
 	if id := event.GetAnswers().GetSaga(); id != "" {
-		return entity.Errorf(entity.Invalid,
+		return model.Errorf(model.Invalid,
 			`the event is an answer that saga %s needs: fix the cause, or end the saga with "writ sagas abandon", and then replay the lane`, id)
 	}
 	if event.GetDirect().GetAnswer() != nil {
-		return entity.Errorf(entity.Invalid, "the call has ended: replay or resume the lane, and it will be acknowledged")
+		return model.Errorf(model.Invalid, "the call has ended: replay or resume the lane, and it will be acknowledged")
 	}
 	if r := event.GetRequest(); r.GetSaga() != "" && !r.GetCommand() {
 		if open, err := store.Timer(source, record.OpenSagaPrefix+r.GetSaga()); open == nil { // it is abandoned
 			return err
 		}
-		return entity.Errorf(entity.Invalid,
+		return model.Errorf(model.Invalid,
 			`saga %s must learn whether this call has taken effect: end the call with "writ sinks give-up" or "writ sinks settle"`, r.GetSaga())
 	}
 	return nil
@@ -132,7 +132,7 @@ func DeliverOne(
 func (r *relay) changed(l *Lane, err error) {
 	change := small.Shift(&l.changes)
 	change.Err = err
-	if entity.ReasonOf(err) != entity.NotExecuted {
+	if model.ReasonOf(err) != model.NotExecuted {
 		r.reload(l)
 		r.release(l)
 		l.verdict = nil

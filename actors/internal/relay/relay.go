@@ -9,16 +9,16 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
-	"writ/actors/entity"
 	"writ/actors/internal/config"
 	"writ/actors/internal/small"
+	"writ/base/model"
 	"writ/base/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
 // Source describes the entity whose outbox a relay drains.
 type Source struct {
-	Ref entity.Ref
+	Ref model.Ref
 	// Name is the protobuf form of Ref. All records of the entity share this one value.
 	Name *recordv1.Ref
 	// Owner is the entity's activation.
@@ -47,12 +47,12 @@ type Counts struct {
 // [Change]. The relay commits each Change, and sends it back to the activation with the result.
 type Work interface {
 	// Lanes yields the destinations of those lanes.
-	Lanes() iter.Seq[entity.Ref]
+	Lanes() iter.Seq[model.Ref]
 }
 
 // Lanes implements Work.
-func (m Committed) Lanes() iter.Seq[entity.Ref] {
-	return func(yield func(entity.Ref) bool) {
+func (m Committed) Lanes() iter.Seq[model.Ref] {
+	return func(yield func(model.Ref) bool) {
 		for _, event := range m {
 			if !yield(protoref.Entity(event.GetDestination())) {
 				return
@@ -62,20 +62,20 @@ func (m Committed) Lanes() iter.Seq[entity.Ref] {
 }
 
 // Lanes implements Work.
-func (m WaitingLanes) Lanes() iter.Seq[entity.Ref] { return slices.Values(m) }
+func (m WaitingLanes) Lanes() iter.Seq[model.Ref] { return slices.Values(m) }
 
 // Lanes implements Work.
-func (m Withdrawn) Lanes() iter.Seq[entity.Ref] { return slices.Values([]entity.Ref{m.To}) }
+func (m Withdrawn) Lanes() iter.Seq[model.Ref] { return slices.Values([]model.Ref{m.To}) }
 
 // Lanes implements Work.
-func (m *Change) Lanes() iter.Seq[entity.Ref] { return slices.Values([]entity.Ref{m.To}) }
+func (m *Change) Lanes() iter.Seq[model.Ref] { return slices.Values([]model.Ref{m.To}) }
 
 // These are messages that a relay accepts.
 type (
 	// Committed holds the events of a commit.
 	Committed []*recordv1.Row
 	// WaitingLanes lists the destinations of undelivered events that were found in the store.
-	WaitingLanes []entity.Ref
+	WaitingLanes []model.Ref
 	// RoutesChanged reports that shards may have new leaders, so lanes that are backing off after a transient
 	// error should retry at once.
 	RoutesChanged struct{}
@@ -98,7 +98,7 @@ type relay struct {
 	self   *actor.PID
 
 	// lanes holds all busy lanes, and up to MaxIdleLanes others.
-	lanes   small.Map[entity.Ref, *Lane]
+	lanes   small.Map[model.Ref, *Lane]
 	records int // number of records in flight
 	// ending is set once the relay must start no new work. The relay then stops as soon as its records in
 	// flight have their results.
@@ -259,7 +259,7 @@ func (r *relay) release(l *Lane) {
 }
 
 // lane returns a lane from memory, or loads it from the store.
-func (r *relay) lane(to entity.Ref) *Lane {
+func (r *relay) lane(to model.Ref) *Lane {
 	l := r.lanes.Get(to)
 	if l == nil {
 		state, _ := r.read(to)
@@ -270,7 +270,7 @@ func (r *relay) lane(to entity.Ref) *Lane {
 }
 
 // current is like lane, but reads an idle lane again, because direct calls use it without telling the relay.
-func (r *relay) current(to entity.Ref) *Lane {
+func (r *relay) current(to model.Ref) *Lane {
 	if l := r.lanes.Get(to); l != nil && l.quiescent() {
 		l.state, _ = r.read(to)
 		l.applied = l.state.acked
@@ -280,7 +280,7 @@ func (r *relay) current(to entity.Ref) *Lane {
 
 // read returns the stored state of the lane to the given destination. If the store fails, read stops the relay
 // and returns false.
-func (r *relay) read(to entity.Ref) (laneState, bool) {
+func (r *relay) read(to model.Ref) (laneState, bool) {
 	stored, err := r.Store.Lane(r.Ref, to)
 	if err != nil && !r.stopped() {
 		r.cfg.LogReadError("cannot read a lane", err, r.attr())

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"testing"
 
-	"writ/actors/entity"
 	"writ/actors/internal/config"
+	"writ/base/model"
 	"writ/base/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -17,7 +17,7 @@ type (
 	endless     struct{ config.Leadership }
 )
 
-func (pausedLanes) Lane(_, _ entity.Ref) (*recordv1.Lane, error) {
+func (pausedLanes) Lane(_, _ model.Ref) (*recordv1.Lane, error) {
 	return &recordv1.Lane{Numbered: 1, Status: recordv1.Lane_PAUSED}, nil
 }
 
@@ -28,7 +28,7 @@ func TestLanesKept(t *testing.T) {
 	t.Parallel()
 	r := &relay{Counts: &Counts{}, Store: pausedLanes{}, Leadership: endless{}}
 	for i := range 3 * MaxIdleLanes {
-		to := protoref.Of(entity.Ref{Tenant: "t", Kind: "b", ID: fmt.Sprint(i)})
+		to := protoref.Of(model.Ref{Tenant: "t", Kind: "b", ID: fmt.Sprint(i)})
 		for n := range uint64(2) {
 			r.Counts.Relaying.Add(1)
 			r.work(Committed{{Destination: to, LaneSequence: n + 1}})

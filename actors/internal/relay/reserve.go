@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -111,7 +111,7 @@ func (b *Backlog) endOf(lane LaneName) time.Time {
 }
 
 // enterReserve is like enter, for a lane to which that has refused room.
-func (b *Backlog) enterReserve(source entity.Ref, l *Lane) bool {
+func (b *Backlog) enterReserve(source model.Ref, l *Lane) bool {
 	if b.cfg.Registry.Kind(l.to.Kind) != nil {
 		return false
 	}

@@ -12,7 +12,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/actors/internal/actorsystem"
 	"writ/actors/internal/config"
 	"writ/actors/internal/small"
@@ -20,6 +19,7 @@ import (
 	"writ/base/fair"
 	"writ/base/fault"
 	"writ/base/fault/boundary"
+	"writ/base/model"
 	"writ/base/observe"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -50,7 +50,7 @@ var (
 type job struct {
 	relay   *relay
 	lane    *Lane
-	to      entity.Ref
+	to      model.Ref
 	from    uint64
 	attempt int             // 1 plus the number of failures and refusals since the lane's last success
 	events  []*recordv1.Row // if nil, the events are read when the batch is packed
@@ -125,13 +125,13 @@ type route struct {
 	unanswered
 	laneShares, byteShares fair.Shares
 	key                    routeKey
-	timeout                time.Duration             // for one batch
-	recipients             map[entity.Ref]*recipient // the recipients that have jobs queued or in flight
-	ready                  fair.Queue[*recipient]    // the recipients that can send a queued job, in round-robin order
-	open                   int                       // number of batches in flight
-	awaited                int                       // number of queued jobs that somebody waits for
-	slot                   *sendSlot                 // set while the route is scheduled for a network call
-	alone                  sendSlot                  // schedules the route's batches when they are not bundled with those of other routes
+	timeout                time.Duration            // for one batch
+	recipients             map[model.Ref]*recipient // the recipients that have jobs queued or in flight
+	ready                  fair.Queue[*recipient]   // the recipients that can send a queued job, in round-robin order
+	open                   int                      // number of batches in flight
+	awaited                int                      // number of queued jobs that somebody waits for
+	slot                   *sendSlot                // set while the route is scheduled for a network call
+	alone                  sendSlot                 // schedules the route's batches when they are not bundled with those of other routes
 }
 
 // recipient holds the deliveries that are queued or in flight for one destination entity.
@@ -170,7 +170,7 @@ func (s *Sender) add(j *job) {
 	key.shard = s.cfg.ShardOf(j.to)
 	r := s.routes[key]
 	if r == nil {
-		r = &route{key: key, recipients: map[entity.Ref]*recipient{}, timeout: s.cfg.SendTimeout}
+		r = &route{key: key, recipients: map[model.Ref]*recipient{}, timeout: s.cfg.SendTimeout}
 		if key.outside {
 			r.timeout *= outsideTimeouts
 		}
@@ -412,7 +412,7 @@ func (s *Sender) request(p *batch) *nodev1.DeliverBatchRequest {
 }
 
 // CompareRefs orders entities by id, kind and tenant.
-func CompareRefs(a, b *entity.Ref) int {
+func CompareRefs(a, b *model.Ref) int {
 	if byID := cmp.Compare(a.ID, b.ID); byID != 0 {
 		return byID
 	}

@@ -3,8 +3,8 @@ package relay
 import (
 	"slices"
 
-	"writ/actors/entity"
 	"writ/base/fair"
+	"writ/base/model"
 )
 
 // This file divides the room of a kind between its entities and tenants, so that the lanes to one slow entity do
@@ -22,7 +22,7 @@ func (b *Backlog) occupancy(d *destination, extra int64) (used, limit int64) {
 
 // withinShare reports whether another lane to an entity may enter. extra is as in room, and planned counts the lanes
 // that are about to enter. The caller holds mu.
-func (b *Backlog) withinShare(d *destination, to entity.Ref, extra, planned int64) bool {
+func (b *Backlog) withinShare(d *destination, to model.Ref, extra, planned int64) bool {
 	used, limit := b.occupancy(d, extra)
 	return d.laneBytes == sinkLaneBytes || d.sending+planned == 0 || d.shares.Allows(fair.Owner(to), used+planned, limit)
 }

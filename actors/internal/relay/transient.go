@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"writ/actors/entity"
 	"writ/actors/sink"
+	"writ/base/model"
 	"writ/base/textutil"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -34,14 +34,14 @@ const (
 	nextReportDue = 8 * time.Second
 )
 
-type laneKey struct{ source, destination entity.Ref }
+type laneKey struct{ source, destination model.Ref }
 
 // transientError is the latest error of one lane. It names the relay that reported it, so that a relay that
 // stops late cannot remove its successor's error.
 type transientError struct {
 	relay  *relay
 	text   string
-	reason entity.Reason
+	reason model.Reason
 	// postponed is set while a sink's receiver makes the lane wait.
 	postponed bool
 	// If the error is a report of progress, the call has run or waited since began. The lane is healthy until validUntil.
@@ -54,8 +54,8 @@ func (t *TransientErrors) note(r *relay, l *Lane, err error) {
 	if t.by == nil {
 		t.by = map[laneKey]transientError{}
 	}
-	at, reason, due := laneKey{r.Ref, l.to}, entity.ReasonOf(err), sink.DueOf(err)
-	inProgress := due.In == 0 && (reason == "" || reason == entity.OutcomeUnknown) // the next attempt outlasts its delivery
+	at, reason, due := laneKey{r.Ref, l.to}, model.ReasonOf(err), sink.DueOf(err)
+	inProgress := due.In == 0 && (reason == "" || reason == model.OutcomeUnknown) // the next attempt outlasts its delivery
 	latest := transientError{relay: r, text: textutil.Truncate(err.Error(), r.cfg.Limits.Text), reason: reason}
 	switch progress := sink.ProgressOf(err); {
 	case progress.Phase == "" || sink.LacksWorker(err):
@@ -77,7 +77,7 @@ func (t *TransientErrors) callEnded(r *relay, l *Lane) {
 }
 
 // RunDirect notes that a direct attempt runs in a lane, until the result is called. That may be done repeatedly.
-func (t *TransientErrors) RunDirect(source, destination entity.Ref, attempt *sink.Attempt) (ended func()) {
+func (t *TransientErrors) RunDirect(source, destination model.Ref, attempt *sink.Attempt) (ended func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.direct == nil {
@@ -95,7 +95,7 @@ func (t *TransientErrors) RunDirect(source, destination entity.Ref, attempt *sin
 }
 
 // giveUpDirect passes a saga's withdrawal of an event on to its direct attempt, if that is running.
-func (t *TransientErrors) giveUpDirect(source, destination entity.Ref, event *recordv1.Row) {
+func (t *TransientErrors) giveUpDirect(source, destination model.Ref, event *recordv1.Row) {
 	if !sink.IsGivenUp(event) {
 		return
 	}
@@ -107,7 +107,7 @@ func (t *TransientErrors) giveUpDirect(source, destination entity.Ref, event *re
 }
 
 // InProgress reports whether a lane's call runs within its timeout, or waits in a queue that moves.
-func (t *TransientErrors) InProgress(source, destination entity.Ref) bool {
+func (t *TransientErrors) InProgress(source, destination model.Ref) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	at := laneKey{source, destination}
@@ -127,13 +127,13 @@ func (t *TransientErrors) forget(r *relay, l *Lane) {
 
 // Of returns the text and the reason of a lane's latest transient error. Both are empty if it has none. For a
 // call in progress, the text says how long it has run or waited.
-func (t *TransientErrors) Of(source, destination entity.Ref) (string, entity.Reason) {
+func (t *TransientErrors) Of(source, destination model.Ref) (string, model.Reason) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	at := laneKey{source, destination}
 	latest := t.by[at]
 	if d, runs := t.direct[at]; runs && time.Since(d.began) >= minShown {
-		latest = transientError{text: d.attempt.Progress(0).Error(), reason: entity.NotYet, began: d.began}
+		latest = transientError{text: d.attempt.Progress(0).Error(), reason: model.NotYet, began: d.began}
 	}
 	if !latest.began.IsZero() {
 		latest.text += fmt.Sprintf(" (for %v so far)", time.Since(latest.began).Round(time.Second))
@@ -142,7 +142,7 @@ func (t *TransientErrors) Of(source, destination entity.Ref) (string, entity.Rea
 }
 
 // IsPostponed reports whether a lane to a sink waits because the receiver has answered NotYet.
-func (t *TransientErrors) IsPostponed(source, destination entity.Ref) bool {
+func (t *TransientErrors) IsPostponed(source, destination model.Ref) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.by[laneKey{source, destination}].postponed

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"writ/actors/apps/saga"
-	"writ/actors/entity"
 	"writ/actors/internal/config"
+	"writ/base/model"
 	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -15,10 +15,10 @@ import (
 // delivery says whether the saga still wants the call, and the destination decides.
 
 // Withdrawn tells a relay that a saga has committed the withdrawal of a call to the given destination.
-type Withdrawn struct{ To entity.Ref }
+type Withdrawn struct{ To model.Ref }
 
 // markWithdrawn sets Request.Withdrawal in events that were read from the store.
-func markWithdrawn(store config.Store, source entity.Ref, events []*recordv1.Row) error {
+func markWithdrawn(store config.Store, source model.Ref, events []*recordv1.Row) error {
 	var id string
 	var timer *recordv1.Timer
 	for _, event := range events {

@@ -3,7 +3,7 @@ package timerqueue
 import (
 	"hash/maphash"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/record"
 )
 
@@ -23,7 +23,7 @@ type held struct {
 	words map[uint16]uint64
 }
 
-func (h *held) add(ref entity.Ref) {
+func (h *held) add(ref model.Ref) {
 	if h.words == nil {
 		*h = held{maphash.MakeSeed(), map[uint16]uint64{}}
 	}
@@ -31,7 +31,7 @@ func (h *held) add(ref entity.Ref) {
 	h.words[word] |= bits
 }
 
-func (h *held) has(ref entity.Ref) bool {
+func (h *held) has(ref model.Ref) bool {
 	if h.words == nil {
 		return false
 	}
@@ -39,7 +39,7 @@ func (h *held) has(ref entity.Ref) bool {
 	return h.words[word]&bits == bits
 }
 
-func (h *held) locate(ref entity.Ref) (word uint16, bits uint64) {
+func (h *held) locate(ref model.Ref) (word uint16, bits uint64) {
 	hash := maphash.Comparable(h.seed, ref)
 	for range 4 {
 		bits |= 1 << (hash % 64)
@@ -55,7 +55,7 @@ func (id timerID) waitsInLine() bool {
 }
 
 // leave notes that a pass has left one of an entity's timers behind.
-func (t *Queue) leave(p *pass, ref entity.Ref) {
+func (t *Queue) leave(p *pass, ref model.Ref) {
 	if p.running {
 		p.held.add(ref)
 		t.leftBehind = true

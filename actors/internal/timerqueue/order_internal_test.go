@@ -4,21 +4,21 @@ import (
 	"strconv"
 	"testing"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 func TestHeldSetIsBoundedAndHoldsFewOthers(t *testing.T) {
 	const members = 50_000
 	var set held
 	for i := range members {
-		set.add(entity.Ref{Kind: "held", ID: strconv.Itoa(i)})
+		set.add(model.Ref{Kind: "held", ID: strconv.Itoa(i)})
 	}
 	others := 0
 	for i := range members {
-		if !set.has(entity.Ref{Kind: "held", ID: strconv.Itoa(i)}) {
+		if !set.has(model.Ref{Kind: "held", ID: strconv.Itoa(i)}) {
 			t.Fatalf("member %d is missing", i)
 		}
-		if set.has(entity.Ref{Kind: "other", ID: strconv.Itoa(i)}) {
+		if set.has(model.Ref{Kind: "other", ID: strconv.Itoa(i)}) {
 			others++
 		}
 	}

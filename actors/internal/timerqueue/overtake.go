@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/record"
 )
 
@@ -20,18 +20,18 @@ const pollEvery = 100 * time.Millisecond
 type group struct{ tenant, kind string }
 
 // groupsOf returns the groups of an entity, the smallest first.
-func groupsOf(ref entity.Ref) [3]group {
+func groupsOf(ref model.Ref) [3]group {
 	return [3]group{{ref.Tenant, ref.Kind}, {kind: ref.Kind}, {tenant: ref.Tenant}}
 }
 
-func (g group) has(ref entity.Ref) bool {
+func (g group) has(ref model.Ref) bool {
 	return (g.tenant == "" || g.tenant == ref.Tenant) && (g.kind == "" || g.kind == ref.Kind)
 }
 
 // crowd is the owners of a backlog.
 type crowd []group
 
-func (c crowd) has(ref entity.Ref) bool {
+func (c crowd) has(ref model.Ref) bool {
 	return slices.ContainsFunc(c, func(g group) bool { return g.has(ref) })
 }
 
@@ -100,7 +100,7 @@ func (t *Queue) overtake() {
 
 func (t *Queue) overtakeCrowd() {
 	if crowd := t.crowd; t.others == nil || t.crowdChanged {
-		wants := func(ref entity.Ref, role record.TimerRole) bool { return role.HoldsWork() && !crowd.has(ref) }
+		wants := func(ref model.Ref, role record.TimerRole) bool { return role.HoldsWork() && !crowd.has(ref) }
 		t.others = &pass{task: timersTask, wants: wants}
 		t.crowdChanged = false
 	}

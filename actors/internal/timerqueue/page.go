@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/record"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -29,7 +29,7 @@ type page struct {
 	step    *step
 
 	// clearUntil holds the time before which an entity has no further timer to take along.
-	clearUntil map[entity.Ref]int64
+	clearUntil map[model.Ref]int64
 
 	// created is the number of a backlog's timers that count as steady load.
 	created int
@@ -49,7 +49,7 @@ func (t *Queue) read(p *page) error {
 		t.pace(p, now)
 	}
 	if p.overtakes {
-		p.clearUntil = map[entity.Ref]int64{}
+		p.clearUntil = map[model.Ref]int64{}
 	}
 	found, err := p.find(now, p.limit)
 	p.more = len(found) == p.limit
@@ -90,7 +90,7 @@ func (p *page) loadEarlier(urgent record.DueTimer) error {
 	var earlier []dueTimer
 	firstLater := int64(math.MaxInt64)
 	skipped := func(role record.TimerRole) bool { return role.HoldsWork() && !role.Urgent() }
-	next, err := p.store.TimersWhere(urgent.Entity, "", maxTakenAlong+1, skipped, func(key string, ref entity.Ref, name string, t *recordv1.Timer) {
+	next, err := p.store.TimersWhere(urgent.Entity, "", maxTakenAlong+1, skipped, func(key string, ref model.Ref, name string, t *recordv1.Timer) {
 		switch at := (record.Position{At: t.GetNext(), Key: key}); {
 		case at.At == 0:
 		case at.Before(urgent.Position):
@@ -109,7 +109,7 @@ func (p *page) loadEarlier(urgent record.DueTimer) error {
 	return err
 }
 
-func newDueTimer(ref entity.Ref, name string, timer *recordv1.Timer) dueTimer {
+func newDueTimer(ref model.Ref, name string, timer *recordv1.Timer) dueTimer {
 	bytes := int64(len(timer.GetMessage().GetData()) + proto.Size(timer.GetSaga()))
 	timer.Message, timer.Saga = nil, nil // save memory; the entity reads them again
 	return dueTimer{timerID{ref, name}, timer, bytes}

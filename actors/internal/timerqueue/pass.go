@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"writ/actors/entity"
 	"writ/actors/internal/admission"
+	"writ/base/model"
 	"writ/base/record"
 )
 
@@ -37,10 +37,10 @@ type pass struct {
 }
 
 // filter selects timers. Any goroutine may call it.
-type filter func(entity.Ref, record.TimerRole) bool
+type filter func(model.Ref, record.TimerRole) bool
 
 func byRole(wanted func(record.TimerRole) bool) filter {
-	return func(_ entity.Ref, role record.TimerRole) bool { return wanted(role) }
+	return func(_ model.Ref, role record.TimerRole) bool { return wanted(role) }
 }
 
 // timerSet notes that a commit has set a wanted timer. One that belongs to the next wave does not count as load.

@@ -9,12 +9,11 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
-	"writ/actors/entity"
 	"writ/actors/internal/actorsystem"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
 	"writ/actors/internal/nanos"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/record"
 	"writ/base/task"
 	recordv1 "writ/proto/writ/record/v1"
@@ -78,12 +77,12 @@ type Queue struct {
 
 	firing map[timerID]firing
 	// fires describes the firing timers of each entity.
-	fires map[entity.Ref]line
+	fires map[model.Ref]line
 	// uncompared holds the declared schedules that the queue has not yet compared with their stored timers in
 	// this leader's term.
 	uncompared map[timerID]struct{}
 	// kinds is the snapshot of the kind registry that was used to fill Queue.uncompared with schedules.
-	kinds *entityext.Snapshot[*entity.Definition]
+	kinds *model.Snapshot
 }
 
 // firing describes a timer that has been passed to its entity.
@@ -108,7 +107,7 @@ type line struct {
 
 // timerID names a timer.
 type timerID struct {
-	ref  entity.Ref
+	ref  model.Ref
 	name string
 }
 
@@ -136,9 +135,9 @@ type Store interface {
 	// DueTimers returns up to limit timers after a position that are due by the given time, earliest first. If no further
 	// one is due, it also returns the time of the next, or 0.
 	DueTimers(after record.Position, until int64, limit int) (due []record.DueTimer, next int64, err error)
-	Timer(ref entity.Ref, name string) (*recordv1.Timer, error)
-	TimersWhere(of entity.Ref, after string, limit int, wanted func(record.TimerRole) bool,
-		yield func(position string, ref entity.Ref, name string, t *recordv1.Timer)) (next string, err error)
+	Timer(ref model.Ref, name string) (*recordv1.Timer, error)
+	TimersWhere(of model.Ref, after string, limit int, wanted func(record.TimerRole) bool,
+		yield func(position string, ref model.Ref, name string, t *recordv1.Timer)) (next string, err error)
 }
 
 // Message is a message that a shard actor receives on behalf of its timer queue.
@@ -154,7 +153,7 @@ type (
 	// timerSet reports that a commit has set timers.
 	timerSet struct {
 		inTerm
-		ref  entity.Ref
+		ref  model.Ref
 		next Earliest
 	}
 	// timerDue reports that the next timer is due.
@@ -173,7 +172,7 @@ type (
 type Earliest [record.TimerRoles]int64
 
 // TimerSet returns the message that tells a queue when the timers are due that an entity has set.
-func TimerSet(leadership config.Leadership, ref entity.Ref, next Earliest) Message {
+func TimerSet(leadership config.Leadership, ref model.Ref, next Earliest) Message {
 	return &timerSet{inTerm{leadership}, ref, next}
 }
 
@@ -182,8 +181,8 @@ func Start(cfg *config.Config, system *actorsystem.System, shard Shard) *Queue {
 	t := &Queue{
 		Shard: shard, cfg: cfg, system: system, began: time.Now(),
 		main: &pass{task: timersTask, wants: byRole(record.TimerRole.HoldsWork)}, finished: newFinishedPass(),
-		firing: map[timerID]firing{}, fires: map[entity.Ref]line{},
-		kinds: entityext.Of(cfg.Registry).Load(), uncompared: schedules(cfg.Registry),
+		firing: map[timerID]firing{}, fires: map[model.Ref]line{},
+		kinds: cfg.Registry.Load(), uncompared: schedules(cfg.Registry),
 	}
 	ctx, stop := context.WithCancel(shard.Leadership.Context())
 	t.stop = stop
@@ -230,7 +229,7 @@ func (t *Queue) Tick(now time.Time) {
 		t.relieve(p, now)
 	}
 	t.removeFinished()
-	if kinds := entityext.Of(t.cfg.Registry).Load(); kinds != t.kinds { // a deploy may have changed the schedules
+	if kinds := t.cfg.Registry.Load(); kinds != t.kinds { // a deploy may have changed the schedules
 		t.kinds, t.uncompared = kinds, schedules(t.cfg.Registry)
 		t.pass()
 	}
@@ -316,7 +315,7 @@ func (t *Queue) relieve(p *pass, now time.Time) {
 	if !p.stalled || now.Sub(p.stalledAt) < slowTimers {
 		return
 	}
-	var slowest entity.Ref
+	var slowest model.Ref
 	count := 0
 	for ref, own := range t.fires {
 		if n := own.count; !own.slow && (n > count || n == count && ref.String() < slowest.String()) {
@@ -452,7 +451,7 @@ func (t *Queue) timerDone(m *timerDone) {
 }
 
 // schedules returns the declared schedules of all kinds, whichever shard they belong to.
-func schedules(registry *entity.Registry) map[timerID]struct{} {
+func schedules(registry *model.Registry) map[timerID]struct{} {
 	all := map[timerID]struct{}{}
 	for def := range registry.All() {
 		for _, s := range def.Schedules() {

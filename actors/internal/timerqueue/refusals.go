@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"writ/actors/entity"
 	"writ/actors/internal/config"
+	"writ/base/model"
 	"writ/base/textutil"
 )
 
@@ -37,7 +37,7 @@ type refusal struct {
 }
 
 // Of returns the reason why the latest attempt to fire a timer was refused, or "".
-func (r *Refusals) Of(ref entity.Ref, name string) string {
+func (r *Refusals) Of(ref model.Ref, name string) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.byTimer[timerID{ref, name}].reason

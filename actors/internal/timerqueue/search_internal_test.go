@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/record"
 	"writ/base/system"
 	"writ/base/task"
@@ -53,7 +53,7 @@ func TestLongSearchesLeaveCPUsToCommands(t *testing.T) {
 			var searches sync.WaitGroup
 			for range shards {
 				searches.Go(func() {
-					s := search{store: index, tasks: tasks, wants: func(entity.Ref, record.TimerRole) bool { return false }}
+					s := search{store: index, tasks: tasks, wants: func(model.Ref, record.TimerRole) bool { return false }}
 					if _, err := s.find(math.MaxInt64, 16); err != nil || s.position.At != index.timers {
 						t.Errorf("a search has ended at %d: %v", s.position.At, err)
 					}

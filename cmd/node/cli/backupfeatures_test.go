@@ -20,9 +20,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/account"
-	"writ/actors/entity"
 	"writ/actors/entitytest"
 	"writ/base/format"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/base/testutil"
 	"writ/cmd/node/node"
@@ -374,7 +374,7 @@ func testClosingLaneWhoseDestinationLacksAnEvent(t *testing.T) {
 		noError(t, err)
 		return store
 	}
-	ref := func(id string) entity.Ref { return entity.Ref{Tenant: "default", Kind: "account", ID: id} }
+	ref := func(id string) model.Ref { return model.Ref{Tenant: "default", Kind: "account", ID: id} }
 	lacks := persistence.LaneName{Source: ref("x"), Destination: ref("lacks")}
 	wantLane := func(report restore.Report, first uint64) {
 		t.Helper()
@@ -441,8 +441,8 @@ func TestRecoveryMarksAWrongReadModel(t *testing.T) {
 // recoverReadModel takes the shard of a read model from a backup, and the other shard from a later moment.
 func recoverReadModel(t *testing.T, writeAgain bool, idle time.Duration) {
 	t.Helper()
-	binary := func(revision uint32) func() []entity.Definer {
-		return func() []entity.Definer { return readmodel.Kinds(revision) }
+	binary := func(revision uint32) func() []model.Definer {
+		return func() []model.Definer { return readmodel.Kinds(revision) }
 	}
 	old, archive := t.TempDir(), t.TempDir()
 	c := operate(t, 1, binary(1), twoShards, on(old), func(cfg *node.Config) { cfg.RetryHorizon = time.Second })
@@ -466,7 +466,7 @@ func recoverReadModel(t *testing.T, writeAgain bool, idle time.Duration) {
 	<-time.After(idle)
 	c.Kill("n1")
 	files, _ := filepath.Glob(filepath.Join(old, "shards", "*.db"))
-	noError(t, os.Remove(files[sharding.Locate(2, entity.Ref{Tenant: "default", Kind: "digest", ID: "d0"})]))
+	noError(t, os.Remove(files[sharding.Locate(2, model.Ref{Tenant: "default", Kind: "digest", ID: "d0"})]))
 
 	dir, report := t.TempDir(), restore.Report{}
 	res := call(t, "cluster", "recover", old, "--fill-from", archive, "--id", "n1", "--dir", dir, "--yes", "--json")

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"writ/actors/entity"
 	"writ/internal/services/guarantee"
 
+	"writ/base/model"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -136,7 +136,7 @@ func (c *contractSetCommand) set(ctx context.Context, admin nodev1.AdminServiceC
 	next := cmp.Or(s.GetMeta().GetContract(), &nodev1.Contract{})
 	guarantee.Amend(next, req)
 	general := &nodev1.Contract{Window: next.GetWindow(), RetryHorizon: next.GetRetryHorizon()} // only the nodes know the kinds
-	noKinds, err := entity.NewRegistry()
+	noKinds, err := model.NewRegistry()
 	if err != nil {
 		return nil, err
 	}

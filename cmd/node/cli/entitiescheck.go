@@ -8,7 +8,7 @@ import (
 	"writ/actors/apps"
 	"writ/actors/apps/manifest"
 	"writ/actors/apps/schema"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/services/readers"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/deploycheck"
@@ -92,7 +92,7 @@ func (c *entitiesCheckCommand) version(ctx context.Context, std streams, cluster
 }
 
 func versionOfApp(v *apps.Version) (*nodev1.ProgramHistory, error) {
-	registry, err := apps.Builder{NewRegistry: entity.NewRegistry}.Build(v)
+	registry, err := apps.Builder{NewRegistry: model.NewRegistry}.Build(v)
 	if err != nil {
 		return nil, err
 	}

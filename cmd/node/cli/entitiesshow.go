@@ -14,7 +14,7 @@ import (
 
 	"writ/actors/apps/stored"
 	"writ/actors/client"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/tools/adminclient"
 )
 
@@ -105,7 +105,7 @@ func printHistory(out io.Writer, kind string, h stored.CommandHistory) (err erro
 	}
 	for i, c := range h.Commands {
 		heading(i, "VERSION", "ACCEPTED", "COMMAND", "KEY", "EVENTS", "OUTCOME")
-		if entity.Unfinished(c.Reason) {
+		if model.Unfinished(c.Reason) {
 			c.State = "unknown"
 		}
 		line(c.Version, c.AcceptedAt.Format(time.RFC3339), c.Type, cmp.Or(c.Key, fmt.Sprintf("%q", c.KeyBytes)), c.Events, strings.TrimSpace(strings.ToLower(c.State)+" "+c.Reason))

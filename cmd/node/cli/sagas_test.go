@@ -18,6 +18,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/worker"
+	"writ/base/model"
 	"writ/cmd/node/node"
 	"writ/internal/tools/exitcode"
 	"writ/internal/tools/explain"
@@ -441,7 +442,7 @@ func TestNoOperatorActionStrandsASaga(t *testing.T) {
 			for _, action := range []string{"cancel", "fire"} {
 				r.writ(1, "timers "+action+" --entity order/o --name writ.saga/"+s.ID, "writ sagas")
 			}
-			reply := " --entity order/o --name " + entity.ReplyTimer(s.Command, "o")
+			reply := " --entity order/o --name " + model.ReplyTimer(s.Command, "o")
 			r.writ(1, "timers cancel"+reply)
 			r.writ(0, "timers fire"+reply)
 			r.await("cancel --entity order/o --key o --command Act", "REPLY_TIMEOUT")

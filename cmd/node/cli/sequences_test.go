@@ -24,7 +24,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/worker"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/testutil"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
@@ -181,11 +181,11 @@ func (*draftBuild) StateType(dynamic protoreflect.MessageType) protoreflect.Mess
 	return dynamic
 }
 
-func (b *draftBuild) Handlers(*manifest.App, string) func(manifest.Role) manifest.Func {
-	return func(manifest.Role) manifest.Func { return b.handle }
+func (b *draftBuild) Handlers(*manifest.App, string) func(model.Role) model.Func {
+	return func(model.Role) model.Func { return b.handle }
 }
 
-func (b *draftBuild) handle(c *entity.Context, state, command proto.Message) (proto.Message, error) {
+func (b *draftBuild) handle(c *model.Run, state, command proto.Message) (proto.Message, error) {
 	id, key := c.Self().ID, b.table+"\x00entry"
 	switch proto.MessageName(command) {
 	case "seq.Note":
@@ -199,7 +199,7 @@ func (b *draftBuild) handle(c *entity.Context, state, command proto.Message) (pr
 			return nil, err
 		}
 		if stored == nil {
-			return nil, c.Reject(entity.NotFound, "NO_ENTRY", "the table is empty")
+			return nil, model.Reject(entity.NotFound, "NO_ENTRY", "the table is empty")
 		}
 		b.verify(id, "Entry", &anypb.Any{Value: stored.Data})
 		b.verify(id, "State", state)
@@ -210,7 +210,7 @@ func (b *draftBuild) handle(c *entity.Context, state, command proto.Message) (pr
 		}
 		c.SetTimer("note", entity.Timer{After: 3 * sequencePause, Command: note})
 		data, err := proto.Marshal(entry)
-		c.SetEntry(&entity.Entry{Key: key, Type: "seq.Entry", Data: data})
+		c.SetEntry(&model.Entry{Key: key, Type: "seq.Entry", Data: data})
 		return reply, err
 	}
 	return b.app.Message("google.protobuf.Empty").New().Interface(), nil
@@ -234,7 +234,7 @@ func (s *sequence) link(b *draftBuild) (kinds []entity.Definer) {
 		for _, m := range b.app.Messages {
 			noError(s.t, types.RegisterMessage(m))
 		}
-		entityext.Of(kinds[0].Definition()).App = ""
+		kinds[0].Definition().App = ""
 	}
 	protoregistry.GlobalFiles, protoregistry.GlobalTypes = files, types
 	return kinds

@@ -21,8 +21,8 @@ import (
 
 	"writ/actors/account"
 	"writ/actors/client"
-	"writ/actors/entity"
 	"writ/actors/entitytest"
+	"writ/base/model"
 	"writ/base/testutil"
 	"writ/cmd/node/node"
 	"writ/internal/services/backup"
@@ -252,7 +252,7 @@ func testBackupWhileShardsSplit(t *testing.T) {
 }
 
 func shardOfAccount(shards sharding.Map, id string) uint32 {
-	return shards.Locate(entity.Ref{Tenant: "default", Kind: account.AccountKind, ID: id})
+	return shards.Locate(model.Ref{Tenant: "default", Kind: account.AccountKind, ID: id})
 }
 
 func (o operated) depositRound() {

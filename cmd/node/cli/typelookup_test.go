@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/reflection"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/exitcode"
@@ -24,7 +24,7 @@ func reflectingServer(t *testing.T, starting bool) (addr string) {
 	noError(t, err)
 	server := grpc.NewServer(grpc.StreamInterceptor(func(service any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
 		if starting && len(metadata.ValueFromIncomingContext(stream.Context(), rpc.KindHeader)) > 0 {
-			return rpc.ToStatus(entity.Errorf(entity.NotExecuted, "this node has just started"))
+			return rpc.ToStatus(model.Errorf(model.NotExecuted, "this node has just started"))
 		}
 		return handle(service, stream)
 	}))

@@ -6,14 +6,14 @@ import (
 	"writ/actors/apps"
 	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/internal/node/workersink"
 	"writ/internal/services/readers"
 )
 
 // newRegistry builds a registry from kinds. It validates the kinds, and the sinks and sources that they
 // declare.
-func (c Config) newRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
+func (c Config) newRegistry(kinds ...entity.Definer) (*model.Registry, error) {
 	registry, err := readers.All().NewRegistry(kinds...)
 	if err != nil {
 		return nil, err
@@ -24,7 +24,7 @@ func (c Config) newRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
 // openApps creates the set of deployed apps, which updates the node's registry of kinds after each deploy.
 func (n *Node) openApps() {
 	n.apps = apps.NewSet(apps.Builder{Compiled: n.cfg.Kinds, NewRegistry: n.cfg.newRegistry}, n.local.Registry, apps.Runner{Pool: n.workers})
-	entityext.Of(n.local.Registry).CatchUp = n.admin.CatchUpApps
+	n.local.Registry.CatchUp = n.admin.CatchUpApps
 }
 
 // forgetRemovedApps removes the metrics of the apps that are gone, and of those of the given kinds that are. It returns

@@ -8,7 +8,7 @@ import (
 	"log/slog"
 	"testing"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -48,7 +48,7 @@ func TestOrderedAuditFindsEveryPhantom(t *testing.T) {
 func testOrderedAuditFindsEveryPhantom(t *testing.T) {
 	const lanes = 5003
 	c := newCluster(t, 1, func(cfg *node.Config) { cfg.Logger = slog.New(slog.DiscardHandler) })
-	shard := c.propose(entity.Ref{Tenant: "default", Kind: "actor", ID: "haunted"}, c.haunt(lanes))
+	shard := c.propose(model.Ref{Tenant: "default", Kind: "actor", ID: "haunted"}, c.haunt(lanes))
 	for range 2 {
 		got := c.orderAudit("haunted")
 		if told := uint64(len(got.GetFindings())) + got.GetUnlisted(); got.GetPhantoms() != lanes || got.GetMarked()["actor"] != lanes || told != lanes {

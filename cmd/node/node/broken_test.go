@@ -16,7 +16,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/cmd/node/node"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
@@ -43,28 +43,28 @@ func TestBrokenStoresShow(t *testing.T) {
 		size         int
 		victim       string
 		// spoil works on the victim's directory, where an entity is, or on what it is started with.
-		spoil func(t *testing.T, dir string, haunted entity.Ref, cfg *node.Config)
+		spoil func(t *testing.T, dir string, haunted model.Ref, cfg *node.Config)
 		want  string // within the reason
 	}{
-		{"effects_match_keys", 1, "n1", func(t *testing.T, dir string, haunted entity.Ref, _ *node.Config) {
+		{"effects_match_keys", 1, "n1", func(t *testing.T, dir string, haunted model.Ref, _ *node.Config) {
 			t.Helper()
 			// A command that was decided a second time, under no key.
 			rewriteEntity(t, dir, haunted, func(e *recordv1.EntityRecord) { e.Decided++ })
 		}, "effects 4, keys 3"},
-		{"replicas_equal", 3, "n3", func(t *testing.T, dir string, haunted entity.Ref, _ *node.Config) {
+		{"replicas_equal", 3, "n3", func(t *testing.T, dir string, haunted model.Ref, _ *node.Config) {
 			t.Helper()
 			rewriteEntity(t, dir, haunted, func(e *recordv1.EntityRecord) {
 				e.State = &recordv1.Payload{Type: "writ.testing.v1.Sum", Schema: 1, Data: encoded(t, &testingv1.Sum{AmountMinor: 1_000_000, Orders: 3})}
 			})
 		}, "differs at index"},
-		{"storage_sound", 1, "n1", func(t *testing.T, dir string, haunted entity.Ref, _ *node.Config) {
+		{"storage_sound", 1, "n1", func(t *testing.T, dir string, haunted model.Ref, _ *node.Config) {
 			t.Helper()
 			file := shardFile(t, dir, sharding.Locate(4, haunted))
 			if err := os.Truncate(file, 3*4096); err != nil { // within the pages in use
 				t.Fatal(err)
 			}
 		}, "quarantine"},
-		{"disk_space", 1, "n1", func(_ *testing.T, _ string, _ entity.Ref, cfg *node.Config) {
+		{"disk_space", 1, "n1", func(_ *testing.T, _ string, _ model.Ref, cfg *node.Config) {
 			cfg.FreeMin = 1 << 60 // more than any disk has
 		}, "are free on the data disk"},
 	} {
@@ -82,7 +82,7 @@ func TestBrokenStoresShow(t *testing.T) {
 			c.settle()
 			// Its shard has the same leader throughout, if the victim is one of three: a new
 			// one would begin without the findings.
-			haunted := entity.Ref{Tenant: c.credentials.Tenant(), Kind: "order"}
+			haunted := model.Ref{Tenant: c.credentials.Tenant(), Kind: "order"}
 			for i := 0; ; i++ {
 				haunted.ID = fmt.Sprint("haunted", i)
 				if _, leader := c.leader(haunted.Kind, haunted.ID); leader != tt.victim || tt.size == 1 {
@@ -230,7 +230,7 @@ func headOf(tx *bolt.Tx) (*recordv1.ShardMeta, error) {
 // rewriteEntity changes an entity's record in a shard file that is not open, and
 // the file's own hash with it: a fault in code, not in the disk, so that opening
 // the file finds nothing odd.
-func rewriteEntity(t *testing.T, dir string, ref entity.Ref, change func(*recordv1.EntityRecord)) {
+func rewriteEntity(t *testing.T, dir string, ref model.Ref, change func(*recordv1.EntityRecord)) {
 	t.Helper()
 	store, err := persistence.OpenOrphan(shardFile(t, dir, sharding.Locate(4, ref)))
 	if err != nil {

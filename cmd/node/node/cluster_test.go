@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"writ/actors/client"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/testutil"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
@@ -175,7 +175,7 @@ func (c *testCluster) adminOf(name string) nodev1.AdminServiceClient {
 
 // shardOf returns the shard of an entity, in a cluster that has four.
 func (c *testCluster) shardOf(kind, id string) uint32 {
-	return sharding.Locate(4, entity.Ref{Tenant: c.credentials.Tenant(), Kind: kind, ID: id})
+	return sharding.Locate(4, model.Ref{Tenant: c.credentials.Tenant(), Kind: kind, ID: id})
 }
 
 // leader is who leads the shard of an entity.
@@ -191,7 +191,7 @@ func (c *testCluster) leader(kind, id string) (shard uint32, leader string) {
 		if err != nil {
 			return "", err
 		}
-		shard = shards.Locate(entity.Ref{Tenant: c.credentials.Tenant(), Kind: kind, ID: id})
+		shard = shards.Locate(model.Ref{Tenant: c.credentials.Tenant(), Kind: kind, ID: id})
 		if leader := adminclient.ShardOf(st, shard).GetLeader(); leader != "" {
 			return leader, nil
 		}

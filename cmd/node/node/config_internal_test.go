@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"writ/actors/account"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/services/guarantee"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -83,7 +83,7 @@ func TestDurationsOutsideTheirBounds(t *testing.T) {
 // end that lies in the past.
 func TestContractOutsideItsBounds(t *testing.T) {
 	t.Parallel()
-	registry, err := entity.NewRegistry(account.Kinds()...)
+	registry, err := model.NewRegistry(account.Kinds()...)
 	if err != nil {
 		t.Fatal(err)
 	}

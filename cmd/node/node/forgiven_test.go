@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"writ/actors/client"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/secured"
@@ -28,7 +28,7 @@ func TestForgivenEverywhere(t *testing.T) { virtual.Test(t, testForgivenEverywhe
 
 func testForgivenEverywhere(t *testing.T) {
 	query := &wrapperspb.StringValue{Value: "dashboard"}
-	what := fmt.Sprintf(`query google.protobuf.StringValue %x of %q/deadly/"e"`, entity.Fingerprint(query), secured.Tenant)
+	what := fmt.Sprintf(`query google.protobuf.StringValue %x of %q/deadly/"e"`, model.Fingerprint(query), secured.Tenant)
 	killed := map[string]bool{"n1": true, "n2": true} // each once, a day's trouble
 	c := newSecuredCluster(t, 3, func(cfg *node.Config) {
 		cfg.Kinds = append(cfg.Kinds, deadly())

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/testutil"
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
@@ -185,7 +185,7 @@ func testBrokenPreconditionsShow(t *testing.T) {
 // storage or code would, and waits until it is counted and listed.
 func (c *testCluster) phantom() {
 	c.t.Helper()
-	destination := entity.Ref{Tenant: c.credentials.Tenant(), Kind: "actor", ID: "haunted"}
+	destination := model.Ref{Tenant: c.credentials.Tenant(), Kind: "actor", ID: "haunted"}
 	shard := c.propose(destination, c.haunt(1))
 	eventually(c.t, func(ctx context.Context) (string, error) {
 		_, leader := c.leader(destination.Kind, destination.ID)
@@ -205,12 +205,12 @@ func (c *testCluster) phantom() {
 }
 
 // propose puts a record into the log of an entity's shard, whoever leads it.
-func (c *testCluster) propose(ref entity.Ref, rec *recordv1.Record) (shard uint32) {
+func (c *testCluster) propose(ref model.Ref, rec *recordv1.Record) (shard uint32) {
 	c.t.Helper()
 	return eventually(c.t, func(ctx context.Context) (uint32, error) {
 		shard, leader := c.leader(ref.Kind, ref.ID)
 		err := c.nodes[leader].Propose(ctx, shard, rec)
-		if entity.ReasonOf(err) == entity.OutcomeUnknown {
+		if model.ReasonOf(err) == model.OutcomeUnknown {
 			return shard, nil // once more might be twice; what comes of it is awaited
 		}
 		return shard, err
@@ -234,7 +234,7 @@ func testLostEventIsFound(t *testing.T) {
 		t.Errorf("inspection %v, %v", explained, err)
 	}
 	rec := &recordv1.Record{Body: &recordv1.Record_Lane{Lane: &recordv1.LaneUpdate{Source: ref("a"), Destination: ref("b"), Change: &recordv1.LaneUpdate_Confirm{Confirm: 1}}}}
-	c.propose(entity.Ref{Tenant: "default", Kind: "actor", ID: "a"}, rec)
+	c.propose(model.Ref{Tenant: "default", Kind: "actor", ID: "a"}, rec)
 	g := c.awaitPrecondition("n1", "lanes_agree", false)
 	if !strings.Contains(g.String(), "lost: lane") {
 		t.Errorf("no reason: %v", g)

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/virtual"
@@ -39,7 +39,7 @@ func testFindingsLeaveWithTheShard(t *testing.T) {
 	n := c.nodes[from]
 	eventually(t, func(ctx context.Context) (any, error) { // a leader is known before it accepts proposals
 		err := n.Propose(ctx, shard, c.haunt(1))
-		if entity.ReasonOf(err) == entity.OutcomeUnknown {
+		if model.ReasonOf(err) == model.OutcomeUnknown {
 			return nil, nil // the finding is awaited below
 		}
 		return nil, err

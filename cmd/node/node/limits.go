@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"writ/actors"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/base/textutil"
 )
@@ -87,7 +87,7 @@ func fieldNames(v any) string {
 // Validate checks each limit, and checks that the limits are consistent: a message that one component accepts
 // must not be too large for the component that it is passed to.
 func (l Limits) Validate() error {
-	errs := []error{l.Entities.Validate(), l.Gateway.Validate(), entity.CheckLimit("store.Unflushed", l.Store.Unflushed)}
+	errs := []error{l.Entities.Validate(), l.Gateway.Validate(), model.CheckLimit("store.Unflushed", l.Store.Unflushed)}
 	if l.Entities.Command < l.Gateway.Command {
 		errs = append(errs, fmt.Errorf("limit entities.Command (%d) is below limit gateway.Command (%d)", l.Entities.Command, l.Gateway.Command))
 	}

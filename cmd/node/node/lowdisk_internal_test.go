@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -36,10 +36,10 @@ func TestEventsWaitOnALowDisk(t *testing.T) {
 		err := n.local.Executor().DeliverBatch(t.Context(), &nodev1.DeliverBatchRequest{Lanes: []*nodev1.DeliverRequest{req}},
 			func(_ int, _ *nodev1.DeliverResponse, err error) { trouble = err })
 		err = cmp.Or(trouble, err)
-		switch reason := entity.ReasonOf(err); {
-		case reason == entity.Overloaded:
+		switch reason := model.ReasonOf(err); {
+		case reason == model.Overloaded:
 			return
-		case err == nil || reason != entity.NotExecuted: // as long as the node starts
+		case err == nil || reason != model.NotExecuted: // as long as the node starts
 			t.Fatalf("the event was let in: %v", err)
 		}
 		select {

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/client"
-	"writ/actors/entity"
+	"writ/base/model"
 	writv1 "writ/proto/writ/v1"
 	"writ/test/helpers/virtual"
 	testingv1 "writ/test/proto/writ/testing/v1"
@@ -99,7 +99,7 @@ func TestOutcomeTable(t *testing.T) {
 		}
 		return command(t, "actor", "a", key, cmd)
 	}
-	reject := func(code entity.Code, reason string) func(*testingv1.Act) {
+	reject := func(code model.Code, reason string) func(*testingv1.Act) {
 		return func(a *testingv1.Act) { a.Code, a.Reason, a.Text = uint32(code), reason, "no" }
 	}
 	unknown := command(t, "actor", "a", "unknown", &testingv1.Act{What: "ok"})
@@ -122,12 +122,12 @@ func TestOutcomeTable(t *testing.T) {
 		detail string
 	}{
 		{name: "executed", req: act("ok", "ok", nil), code: codes.OK, replay: true},
-		{name: "rejected, the default code", req: act("r9", "reject", reject(entity.FailedPrecondition, "WHY")), code: codes.FailedPrecondition, reason: "WHY", replay: true, detail: "outcome"},
-		{name: "rejected, not found", req: act("r5", "reject", reject(entity.NotFound, "WHY")), code: codes.NotFound, reason: "WHY", replay: true, detail: "outcome"},
-		{name: "rejected, already exists", req: act("r6", "reject", reject(entity.AlreadyExists, "WHY")), code: codes.AlreadyExists, reason: "WHY", replay: true, detail: "outcome"},
-		{name: "rejected, permission denied", req: act("r7", "reject", reject(entity.PermissionDenied, "WHY")), code: codes.PermissionDenied, reason: "WHY", replay: true, detail: "outcome"},
-		{name: "rejected, out of range", req: act("r11", "reject", reject(entity.OutOfRange, "WHY")), code: codes.OutOfRange, reason: "WHY", replay: true, detail: "outcome"},
-		{name: "rejected with a word of the table", req: act("word", "reject", reject(entity.NotFound, "OUTCOME_UNKNOWN")), code: codes.NotFound, reason: "OUTCOME_UNKNOWN", replay: true, detail: "outcome"},
+		{name: "rejected, the default code", req: act("r9", "reject", reject(model.FailedPrecondition, "WHY")), code: codes.FailedPrecondition, reason: "WHY", replay: true, detail: "outcome"},
+		{name: "rejected, not found", req: act("r5", "reject", reject(model.NotFound, "WHY")), code: codes.NotFound, reason: "WHY", replay: true, detail: "outcome"},
+		{name: "rejected, already exists", req: act("r6", "reject", reject(model.AlreadyExists, "WHY")), code: codes.AlreadyExists, reason: "WHY", replay: true, detail: "outcome"},
+		{name: "rejected, permission denied", req: act("r7", "reject", reject(model.PermissionDenied, "WHY")), code: codes.PermissionDenied, reason: "WHY", replay: true, detail: "outcome"},
+		{name: "rejected, out of range", req: act("r11", "reject", reject(model.OutOfRange, "WHY")), code: codes.OutOfRange, reason: "WHY", replay: true, detail: "outcome"},
+		{name: "rejected with a word of the table", req: act("word", "reject", reject(model.NotFound, "OUTCOME_UNKNOWN")), code: codes.NotFound, reason: "OUTCOME_UNKNOWN", replay: true, detail: "outcome"},
 		{name: "rejected with a code that is not allowed", req: act("r13", "reject", reject(13, "WHY")), code: codes.Internal, reason: "HANDLER_PANIC"},
 		{name: "no key", req: act("", "ok", nil), code: codes.InvalidArgument, reason: "INVALID"},
 		{name: "key too long", req: act(strings.Repeat("k", 256), "ok", nil), code: codes.InvalidArgument, reason: "TOO_LARGE", detail: "limit"},
@@ -190,7 +190,7 @@ func testLongTexts(t *testing.T) {
 	c := newCluster(t, 1, acts.conf)
 	cl := writv1.NewEntityServiceClient(c.dial("n1"))
 	for name, text := range map[string]string{"ascii": "x", "runes": "€", "percent": "%", "not printable": "\x01"} {
-		req := command(t, "actor", "a", name, &testingv1.Act{What: "reject", Code: uint32(entity.NotFound), Reason: strings.Repeat("R", 5000), Text: strings.Repeat(text, 1<<20)})
+		req := command(t, "actor", "a", name, &testingv1.Act{What: "reject", Code: uint32(model.NotFound), Reason: strings.Repeat("R", 5000), Text: strings.Repeat(text, 1<<20)})
 		got := submit(t.Context(), cl, req)
 		if got.code != codes.NotFound || len(got.text) > 2<<10 || len(got.text) < 1000 || len(got.reason) > 64 {
 			t.Errorf("%s: text of %d bytes, reason of %d: %v", name, len(got.text), len(got.reason), got)

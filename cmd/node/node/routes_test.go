@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/client"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -27,7 +27,7 @@ func TestRefusalNamesTheLeader(t *testing.T) { virtual.Test(t, testRefusalNamesT
 func testRefusalNamesTheLeader(t *testing.T) {
 	c := newSecuredCluster(t, 3, nil)
 	c.settle()
-	ref := entity.Ref{Tenant: secured.Tenant, Kind: "account", ID: "a"}
+	ref := model.Ref{Tenant: secured.Tenant, Kind: "account", ID: "a"}
 	st, err := c.admin().Status(t.Context(), &nodev1.StatusRequest{})
 	noError(t, err)
 	eventually(t, func(ctx context.Context) (any, error) {
@@ -45,7 +45,7 @@ func testRefusalNamesTheLeader(t *testing.T) {
 		defer func() { _ = conn.Close() }()
 		_, err = nodev1.NewNodeServiceClient(conn).Forward(ctx, read)
 		for _, detail := range status.Convert(err).Details() {
-			if info, ok := detail.(*errdetails.ErrorInfo); ok && info.GetReason() == string(entity.NotExecuted) && info.GetMetadata()["leader"] == leader {
+			if info, ok := detail.(*errdetails.ErrorInfo); ok && info.GetReason() == string(model.NotExecuted) && info.GetMetadata()["leader"] == leader {
 				return nil, nil
 			}
 		}

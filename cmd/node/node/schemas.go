@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	"writ/base/entityext"
 	"writ/internal/services/schemaguard"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -25,7 +24,7 @@ func (n *Node) openSchemaGuard() (err error) {
 			n.routesChanged()
 		},
 	})
-	entityext.Of(n.local.Registry).History = n.local.Schemas
+	n.local.Registry.History = n.local.Schemas
 	return err
 }
 

@@ -6,7 +6,7 @@ import (
 	"strconv"
 
 	"writ/actors/apps/remote"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/workerproto"
 )
 
@@ -16,7 +16,7 @@ func (n *Node) newWorkers() *remote.Pool {
 	return remote.NewPool(remote.Config{
 		MaxWorkers: remote.WorkerLimit(n.cfg.Limits.Gateway.Connections),
 		Node:       n.cfg.ID, Logger: n.log, Failures: n.failures, Nodes: n.workerAddresses, MaxBytes: int64(n.cfg.Caps.Memory / 16),
-		ResumeLane: func(source, destination entity.Ref) { n.local.ResumeRunningCall(source, destination) },
+		ResumeLane: func(source, destination model.Ref) { n.local.ResumeRunningCall(source, destination) },
 		Current:    func(app string) string { return n.apps.Current(app) },
 	})
 }

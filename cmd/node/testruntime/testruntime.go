@@ -37,6 +37,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/entitytest"
 	"writ/base/commandjson"
+	"writ/base/model"
 	"writ/base/workerproto"
 	"writ/connectors"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -130,7 +131,7 @@ func Main(in io.Reader, out io.Writer, seed uint32) error {
 	s.options = first.options
 	run := entitytest.Run
 	if s.Explore {
-		run = func(t *testing.T, kinds func() []entity.Definer, begin func(*testing.T, *entitytest.World)) {
+		run = func(t *testing.T, kinds func() []model.Definer, begin func(*testing.T, *entitytest.World)) {
 			t.Helper()
 			options := entitytest.ExploreOptions{MustFinish: s.MustFinish}
 			if s.Setup {
@@ -171,7 +172,7 @@ func (s *session) exchange(f *frame) (*frame, error) {
 	return s.receive()
 }
 
-func (s *session) kinds() []entity.Definer {
+func (s *session) kinds() []model.Definer {
 	return s.app.Kinds(apps.Runner{Pool: remote.NewPool(remote.Config{
 		Logger: slog.New(slog.DiscardHandler),
 		Direct: func(tasks *workerproto.Frame) (*workerproto.Frame, error) {
@@ -270,9 +271,9 @@ func (s *session) submit(t *testing.T, w *entitytest.World, req *frame, command 
 		switch e, failed := errors.AsType[*client.Error](err); {
 		case err == nil:
 			return done.setMessage(outcome.Reply)
-		case !failed || req.Micros == 0 || time.Since(began) > 2*entity.MaxReplyDelay:
+		case !failed || req.Micros == 0 || time.Since(began) > 2*model.MaxReplyDelay:
 			return err
-		case req.NoWait && e.Details[entity.PendingUntil] != "":
+		case req.NoWait && e.Details[model.PendingUntil] != "":
 			done.Pending = true
 			return nil
 		case req.NoWait && e.Reason == client.ReasonInFlight: // an earlier attempt is being committed

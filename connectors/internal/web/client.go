@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"writ/base/credential"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/socket"
 	"writ/connectors"
 )
@@ -140,7 +140,7 @@ func (c *Client) Do(r Request) (*Reply, connectors.Result) {
 	}
 
 	// Read beyond the size limit, so that a secret that spans the limit is still removed.
-	raw, err := io.ReadAll(io.LimitReader(response.Body, entityext.MaxMessage+16<<10))
+	raw, err := io.ReadAll(io.LimitReader(response.Body, model.MaxMessage+16<<10))
 	if mistake := tlsMistake(response.StatusCode, raw); mistake != "" {
 		outcome := connectors.Trouble
 		if connections.Load() > 1 { // an earlier copy may have arrived
@@ -153,8 +153,8 @@ func (c *Client) Do(r Request) (*Reply, connectors.Result) {
 		Broken: err != nil, Repeated: connections.Load() > 1,
 		Status:  response.StatusCode,
 		Headers: make(map[string]string, len(response.Header)),
-		Body:    []byte(body[:min(len(body), entityext.MaxMessage)]),
-		Cut:     err != nil || max(len(raw), len(body)) > entityext.MaxMessage,
+		Body:    []byte(body[:min(len(body), model.MaxMessage)]),
+		Cut:     err != nil || max(len(raw), len(body)) > model.MaxMessage,
 		Size:    int(max(0, response.ContentLength)),
 	}
 	// Drop cookies, because a session cookie is a credential and the response may be stored.

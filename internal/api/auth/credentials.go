@@ -19,7 +19,7 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/base/textutil"
 	"writ/internal/api/oidc"
@@ -245,7 +245,7 @@ func (c *Credentials) Tokens() (count int, hash []byte) {
 }
 
 // Authenticate returns the identity of a gRPC call's caller. If the call names a tenant, the identity acts
-// for that tenant. The error is an *[entity.Error]: one of [Credentials.Bearer] or [Identity.Expect], or DENIED or
+// for that tenant. The error is a *[model.Error]: one of [Credentials.Bearer] or [Identity.Expect], or DENIED or
 // INVALID for a bad tenant.
 func (c *Credentials) Authenticate(ctx context.Context) (Identity, error) {
 	id, err := c.Bearer(ctx)
@@ -271,7 +271,7 @@ func tenantIn(ctx context.Context, name string) (tenant string, found bool, err 
 	}
 	tenant, err = url.PathUnescape(values[0])
 	if err != nil || len(values) > 1 || rpc.IsFolded(values[0]) {
-		return "", true, entity.Errorf(entity.Invalid, "send one %s header, with %%, commas and non-ASCII characters escaped as in a URL", name)
+		return "", true, model.Errorf(model.Invalid, "send one %s header, with %%, commas and non-ASCII characters escaped as in a URL", name)
 	}
 	return tenant, true, nil
 }
@@ -289,15 +289,15 @@ func (c *Credentials) Bearer(ctx context.Context) (Identity, error) {
 	}
 	values := metadata.ValueFromIncomingContext(ctx, "authorization")
 	if len(values) == 0 {
-		return Identity{}, entity.Errorf(entity.Unauthenticated,
+		return Identity{}, model.Errorf(model.Unauthenticated,
 			"this cluster requires a token: send the metadata \"authorization: Bearer TOKEN\"")
 	}
 	if len(values) > 1 {
-		return Identity{}, entity.Errorf(entity.Unauthenticated, "send one authorization header, not %d", len(values))
+		return Identity{}, model.Errorf(model.Unauthenticated, "send one authorization header, not %d", len(values))
 	}
 	scheme, token, _ := strings.Cut(values[0], " ")
 	if !strings.EqualFold(scheme, "bearer") {
-		return Identity{}, entity.Errorf(entity.Unauthenticated,
+		return Identity{}, model.Errorf(model.Unauthenticated,
 			"the authorization must read \"Bearer TOKEN\"; other schemes are not supported")
 	}
 	return c.lookUp(ctx, p, strings.TrimSpace(token))
@@ -325,11 +325,11 @@ func (c *Credentials) lookUp(ctx context.Context, p *policy, token string) (Iden
 		return c.identify(ctx, p, token, earlier)
 	}
 	if !ok {
-		return Identity{}, entity.Errorf(entity.Unauthenticated,
+		return Identity{}, model.Errorf(model.Unauthenticated,
 			"the token is not recognized: check it, or have it added to the token table of every node")
 	}
 	if c.expired(id) {
-		return Identity{}, entity.Errorf(entity.Unauthenticated, "the token %q expired at %s: ask an operator for a new one", id.Name, id.expires.UTC().Format(time.RFC3339))
+		return Identity{}, model.Errorf(model.Unauthenticated, "the token %q expired at %s: ask an operator for a new one", id.Name, id.expires.UTC().Format(time.RFC3339))
 	}
 	id.version = p.version
 	return id, nil
@@ -349,7 +349,7 @@ func (c *Credentials) AwaitLoss(ctx context.Context, permission Permission) erro
 	for {
 		p := c.policy.Load()
 		id, err := c.Authenticate(ctx)
-		if err != nil && entity.ReasonOf(err) == entity.NotExecuted && ctx.Err() != nil {
+		if err != nil && model.ReasonOf(err) == model.NotExecuted && ctx.Err() != nil {
 			return nil // the context has ended before the token was checked
 		}
 		if err = cmp.Or(err, id.require(permission)); err != nil {

@@ -12,7 +12,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/oidc"
 	nodev1 "writ/proto/writ/node/v1"
@@ -101,7 +101,7 @@ func (id Identity) MayKind(kind string) bool {
 // Allow returns DENIED unless the caller has the permission for entities of the given kind in id.Tenant.
 func (id Identity) Allow(permission Permission, kind string) error {
 	if !id.MayKind(kind) {
-		return entity.Errorf(entity.Denied, "the token may not call the kind %q: its \"kinds\" in %s are %s", rpc.ShortText(kind, 64), id.file(), strings.Join(id.Kinds, ", "))
+		return model.Errorf(model.Denied, "the token may not call the kind %q: its \"kinds\" in %s are %s", rpc.ShortText(kind, 64), id.file(), strings.Join(id.Kinds, ", "))
 	}
 	return id.require(permission)
 }
@@ -124,11 +124,11 @@ func (id Identity) AllowWork() error { return id.require(Work) }
 func (id Identity) require(permission Permission) error {
 	switch {
 	case !id.May(permission) && id.May(Operate) && permission != Write:
-		return entity.Errorf(entity.Denied, "the permission %q does not allow this call: use a token that has %q under \"may\" in %s", Operate, permission, id.file())
+		return model.Errorf(model.Denied, "the permission %q does not allow this call: use a token that has %q under \"may\" in %s", Operate, permission, id.file())
 	case !id.May(permission) && permission.operators():
-		return entity.Errorf(entity.Denied, "this call is for operators: use a token whose entry in %s says \"admin\": true, or has %q under \"may\"", id.file(), permission)
+		return model.Errorf(model.Denied, "this call is for operators: use a token whose entry in %s says \"admin\": true, or has %q under \"may\"", id.file(), permission)
 	case !id.May(permission):
-		return entity.Errorf(entity.Denied, "the token may not send or cancel commands: use one that has %q under \"may\" in %s", permission, id.file())
+		return model.Errorf(model.Denied, "the token may not send or cancel commands: use one that has %q under \"may\" in %s", permission, id.file())
 	case permission == Write && !id.actsForTenant():
 		return id.errTenant()
 	}
@@ -140,7 +140,7 @@ func (id Identity) AllowAllTenants() error {
 	if slices.Contains(id.Tenants, allTenants) {
 		return nil
 	}
-	return entity.Errorf(entity.Denied, `the token may not act for all tenants: use one with "tenants": ["*"] in %s`, id.file())
+	return model.Errorf(model.Denied, `the token may not act for all tenants: use one with "tenants": ["*"] in %s`, id.file())
 }
 
 // AllowJob returns DENIED unless the caller may send commands to all entities that a job selects.
@@ -174,7 +174,7 @@ func (id Identity) lists(tenant string) bool {
 func (id Identity) IsOperator() bool { return id.May(View) || id.May(Operate) }
 
 func (id Identity) errTenant() error {
-	return entity.Errorf(entity.Denied, "the token may not act for the tenant %q: add that to its \"tenants\" in %s", id.Tenant, id.file())
+	return model.Errorf(model.Denied, "the token may not act for the tenant %q: add that to its \"tenants\" in %s", id.Tenant, id.file())
 }
 
 // InTenant returns the identity for a call that names a tenant. A caller with the View permission may name any
@@ -182,10 +182,10 @@ func (id Identity) errTenant() error {
 // that tenant.
 func (id Identity) InTenant(tenant string) (Identity, error) {
 	if err := checkTenant(tenant); err != nil {
-		return Identity{}, entity.Errorf(entity.Invalid, "%v", err)
+		return Identity{}, model.Errorf(model.Invalid, "%v", err)
 	}
 	if tenant != id.own && (tenant == allTenants || strings.ContainsFunc(tenant, unicode.IsControl)) {
-		return Identity{}, entity.Errorf(entity.Invalid, "the tenant %q cannot be named: name one tenant, without control characters", tenant)
+		return Identity{}, model.Errorf(model.Invalid, "the tenant %q cannot be named: name one tenant, without control characters", tenant)
 	}
 	id.Tenant = tenant
 	id.named = true
@@ -201,7 +201,7 @@ func (id Identity) Expect(tenant string) error {
 		return nil
 	}
 	tenant = rpc.ShortText(tenant, tenantBytes)
-	err := entity.Errorf(entity.Denied, "the token now acts for the tenant %q, but earlier calls were for %q: continue only with a token of that tenant, and name it", id.Tenant, tenant)
+	err := model.Errorf(model.Denied, "the token now acts for the tenant %q, but earlier calls were for %q: continue only with a token of that tenant, and name it", id.Tenant, tenant)
 	err.Details = map[string]string{rpc.TenantDetail: id.Tenant, rpc.ExpectedTenantDetail: tenant}
 	return err
 }
@@ -319,7 +319,7 @@ func (id Identity) check() error {
 
 // Caller converts the identity to the form in which a handler sees it. That is always by its subject, because
 // handlers may store it as an owner, and other claims can change.
-func (id Identity) Caller() entity.Caller { return entity.Caller{Client: cmp.Or(id.subject, id.Name)} }
+func (id Identity) Caller() model.Caller { return model.Caller{Client: cmp.Or(id.subject, id.Name)} }
 
 // OwnTenant returns the tenant that the token belongs to. It differs from the field Tenant if the caller has
 // asked to act for another tenant.

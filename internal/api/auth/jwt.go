@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/syncutil"
 	"writ/internal/api/oidc"
 )
@@ -19,7 +19,7 @@ func (c *Credentials) identify(ctx context.Context, p *policy, text string, earl
 	if earlier == nil {
 		earlier = &verdict{arrived: time.Now()}
 		if !c.newTokens.wait(ctx) {
-			return Identity{}, entity.Errorf(entity.NotExecuted, "the call ended before its token was checked")
+			return Identity{}, model.Errorf(model.NotExecuted, "the call ended before its token was checked")
 		}
 	}
 	v := c.verify(ctx, p, text, earlier.arrived)
@@ -49,7 +49,7 @@ func (c *Credentials) verify(ctx context.Context, p *policy, text string, arrive
 	}
 	switch err := from.keys.Verify(ctx, token, arrived); {
 	case errors.Is(err, oidc.ErrKeyPending):
-		v.err = entity.Errorf(entity.NotExecuted, `%v: retry, and if this lasts, see the issuer %q in "writ security status"`, err, from.name).Retry(time.Second)
+		v.err = model.Errorf(model.NotExecuted, `%v: retry, and if this lasts, see the issuer %q in "writ security status"`, err, from.name).Retry(time.Second)
 		return v.provisional()
 	case errors.Is(err, oidc.ErrUnknownKey):
 		return v.provisional().refuse(err)
@@ -58,7 +58,7 @@ func (c *Credentials) verify(ctx context.Context, p *policy, text string, arrive
 	}
 	v.validity = token.Validity
 	if v.id, err = from.grant(token); err != nil {
-		v.err = entity.Errorf(entity.Denied, "%v", err)
+		v.err = model.Errorf(model.Denied, "%v", err)
 	}
 	v.id.version = p.version
 	return v

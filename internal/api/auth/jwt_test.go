@@ -20,7 +20,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/syncutil"
 	"writ/internal/api/oidc"
 	idp "writ/test/helpers/issuer"
@@ -47,7 +47,7 @@ func trusting(t *testing.T, file string) *Credentials {
 }
 
 // expect checks the answer to a token. An empty reason means that it is accepted.
-func expect(t *testing.T, c *Credentials, what, token string, reason entity.Reason, says string) {
+func expect(t *testing.T, c *Credentials, what, token string, reason model.Reason, says string) {
 	t.Helper()
 	_, err := c.Bearer(bearing(t.Context(), token))
 	if err == nil {
@@ -56,7 +56,7 @@ func expect(t *testing.T, c *Credentials, what, token string, reason entity.Reas
 		}
 		return
 	}
-	if entity.ReasonOf(err) != reason || !strings.Contains(err.Error(), says) {
+	if model.ReasonOf(err) != reason || !strings.Contains(err.Error(), says) {
 		t.Errorf("%s: got %v, want %q with %q", what, err, reason, says)
 	}
 	for part := range strings.SplitSeq(token, ".") {
@@ -199,7 +199,7 @@ func TestBadTokens(t *testing.T) {
 		}
 		syncutil.Sleep(t.Context(), oidc.RefreshInterval+time.Second)
 		for _, row := range table {
-			expect(t, c, row.what, row.token, entity.Unauthenticated, row.says)
+			expect(t, c, row.what, row.token, model.Unauthenticated, row.says)
 		}
 		if outsider.Fetches() > 0 {
 			t.Error("an issuer that is not in the file was asked for its keys")
@@ -245,7 +245,7 @@ func TestBadDiscovery(t *testing.T) {
 				_, _ = fmt.Fprint(w, strings.ReplaceAll(document, "URL", provider.URL))
 			})
 			c := trusting(t, provider.File(aliceRule))
-			expect(t, c, says, provider.Token("alice", time.Hour, nil), entity.NotExecuted, "not yet fetched")
+			expect(t, c, says, provider.Token("alice", time.Hour, nil), model.NotExecuted, "not yet fetched")
 			if issuers, _ := c.Issuers(); !strings.Contains(fmt.Sprint(issuers[0].Problem), says) {
 				t.Errorf("got %v, want %q", issuers[0].Problem, says)
 			}
@@ -273,9 +273,9 @@ func TestUnknownKeysAreFetchedRarely(t *testing.T) {
 		_, _ = c.Peek(bearing(t.Context(), first)) // its arrival starts a fetch
 		for range 100 {
 			syncutil.Sleep(t.Context(), 700*time.Millisecond)
-			expect(t, c, "a later one", unknown(), entity.NotExecuted, "not yet fetched")
+			expect(t, c, "a later one", unknown(), model.NotExecuted, "not yet fetched")
 		}
-		expect(t, c, "the first", first, entity.Unauthenticated, "does not publish")
+		expect(t, c, "the first", first, model.Unauthenticated, "does not publish")
 		if n := provider.Fetches(); n != 4 {
 			t.Errorf("%d fetches, want one at the start, and then one every 30 s", n)
 		}
@@ -290,7 +290,7 @@ func TestReplacedKeyWithoutIDIsFetched(t *testing.T) {
 		key := provider.Key()
 		key.ID = ""
 		token := key.Sign(provider.Claims("alice", time.Hour, nil))
-		expect(t, c, "before the fetch", token, entity.Unauthenticated, "signature")
+		expect(t, c, "before the fetch", token, model.Unauthenticated, "signature")
 		syncutil.Sleep(t.Context(), time.Second)
 		expect(t, c, "after it", token, "", "")
 	})
@@ -317,11 +317,11 @@ func TestRememberedTokensExpire(t *testing.T) {
 		c := trusting(t, provider.File(aliceRule))
 		alice, bob := provider.Token("alice", time.Minute, nil), provider.Token("bob", time.Minute, nil)
 		end := time.Now().Add(time.Minute + oidc.Leeway)
-		expect(t, c, "without a rule", bob, entity.Denied, "no rule")
-		if err := c.AwaitLoss(bearing(t.Context(), alice), Read); entity.ReasonOf(err) != entity.Unauthenticated || !time.Now().Equal(end) {
+		expect(t, c, "without a rule", bob, model.Denied, "no rule")
+		if err := c.AwaitLoss(bearing(t.Context(), alice), Read); model.ReasonOf(err) != model.Unauthenticated || !time.Now().Equal(end) {
 			t.Errorf("the stream ended at %v: %v", time.Now(), err)
 		}
-		expect(t, c, "expired without a rule", bob, entity.Unauthenticated, "expired")
+		expect(t, c, "expired without a rule", bob, model.Unauthenticated, "expired")
 	})
 }
 

@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 // NodeSecret authenticates the calls between the nodes of a cluster. The gRPC service for those calls shares
@@ -68,5 +68,5 @@ func (s *NodeSecret) Check(ctx context.Context) error {
 			return nil
 		}
 	}
-	return entity.Errorf(entity.Denied, "only nodes of this cluster may call this service: give all of them the same --gossip-key")
+	return model.Errorf(model.Denied, "only nodes of this cluster may call this service: give all of them the same --gossip-key")
 }

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -45,7 +45,7 @@ func TestOperateIncludesNoReading(t *testing.T) {
 			t.Errorf("operate with %s: %v", p, err)
 		}
 	}
-	if _, err := identityOf(t, `{"tenant": "a", "may": ["operate", "read"]}`).InTenant("b"); entity.ReasonOf(err) != entity.Denied {
+	if _, err := identityOf(t, `{"tenant": "a", "may": ["operate", "read"]}`).InTenant("b"); model.ReasonOf(err) != model.Denied {
 		t.Errorf("reading in another tenant: %v", err)
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"google.golang.org/grpc/reflection/grpc_reflection_v1alpha"
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -114,7 +114,7 @@ func (id Identity) allowDeletion(tenant string) error {
 	if id.lists(tenant) || tenant == id.own && id.May(Write) {
 		return nil
 	}
-	return entity.Errorf(entity.Denied, `the token may not delete entities of the tenant %q: use one with the permission %q and "tenants": ["*"], `+
+	return model.Errorf(model.Denied, `the token may not delete entities of the tenant %q: use one with the permission %q and "tenants": ["*"], `+
 		`or one of that tenant with the permissions %[2]q and %q`, rpc.ShortText(tenant, tenantBytes), ManageCluster, Write)
 }
 

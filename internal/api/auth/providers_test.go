@@ -11,7 +11,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/syncutil"
 	"writ/internal/api/oidc"
 	idp "writ/test/helpers/issuer"
@@ -78,13 +78,13 @@ func TestAudiences(t *testing.T) {
 		for _, c := range []*Credentials{plain, cognito} {
 			expect(t, c, "the first", token("shop", nil), "", "")
 			expect(t, c, "the second", token([]string{"wiki", "console"}, nil), "", "")
-			expect(t, c, "for another service", token("wiki", "shop"), entity.Unauthenticated, `must include "console" or "shop"`)
-			expect(t, c, "for nobody", token([]string{}, "shop"), entity.Unauthenticated, "audience")
-			expect(t, c, "neither claim", token(nil, nil), entity.Unauthenticated, `"aud"`)
+			expect(t, c, "for another service", token("wiki", "shop"), model.Unauthenticated, `must include "console" or "shop"`)
+			expect(t, c, "for nobody", token([]string{}, "shop"), model.Unauthenticated, "audience")
+			expect(t, c, "neither claim", token(nil, nil), model.Unauthenticated, `"aud"`)
 		}
-		expect(t, plain, "only a client", token(nil, "shop"), entity.Unauthenticated, `"aud"`)
+		expect(t, plain, "only a client", token(nil, "shop"), model.Unauthenticated, `"aud"`)
 		expect(t, cognito, "only a client", token(nil, "shop"), "", "")
-		expect(t, cognito, "another client", token(nil, "wiki"), entity.Unauthenticated, "audience")
+		expect(t, cognito, "another client", token(nil, "wiki"), model.Unauthenticated, "audience")
 	})
 }
 
@@ -107,7 +107,7 @@ func TestKeyIsNotDroppedForItsCertificate(t *testing.T) {
 		token := unusable.Sign(provider.Claims("alice", time.Hour, nil))
 		_, _ = c.Peek(bearing(t.Context(), token)) // only a fetch after its arrival makes its key a reason to refuse
 		syncutil.Sleep(t.Context(), oidc.RefreshInterval+time.Second)
-		expect(t, c, "skipped key", token, entity.Unauthenticated, `skips "new", because it is not a well-formed`)
+		expect(t, c, "skipped key", token, model.Unauthenticated, `skips "new", because it is not a well-formed`)
 	})
 }
 

@@ -12,7 +12,7 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 func mustParse(t *testing.T, table string) *Credentials {
@@ -33,14 +33,14 @@ func TestHashedTokenExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hash, end := fmt.Sprintf("sha256:%X", sha256.Sum256([]byte("secret"))), time.Now().Add(time.Hour)
 		c := mustParse(t, fmt.Sprintf(`{%q: {"name": "job", "tenant": "a", "expires": %q}, "x": {"name": "weak", "tenant": "a"}}`, hash, end.Format(time.RFC3339)))
-		if _, err := c.Authenticate(bearing(t.Context(), hash)); entity.ReasonOf(err) != entity.Unauthenticated {
+		if _, err := c.Authenticate(bearing(t.Context(), hash)); model.ReasonOf(err) != model.Unauthenticated {
 			t.Errorf("the hash itself as a token: %v", err)
 		}
 		if w := fmt.Sprint(c.Warnings()); w != "[]" || !c.NextExpiry().Equal(end) {
 			t.Errorf("warnings %s, next expiry %v", w, c.NextExpiry())
 		}
 		err := c.AwaitLoss(bearing(t.Context(), "secret"), Read) // as a stream does
-		if entity.ReasonOf(err) != entity.Unauthenticated || !strings.Contains(err.Error(), "expired") || !time.Now().Equal(end) {
+		if model.ReasonOf(err) != model.Unauthenticated || !strings.Contains(err.Error(), "expired") || !time.Now().Equal(end) {
 			t.Errorf("at %v: %v", time.Now(), err)
 		}
 		if w := fmt.Sprint(c.Warnings()); !strings.Contains(w, "job") || !c.NextExpiry().IsZero() {

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/api/oidc"
 )
 
@@ -25,7 +25,7 @@ type verdict struct {
 	version  uint64    // of the policy under which the verdict holds; 0 if the token must be checked again
 	id       Identity
 	validity oidc.Validity // zero unless the signature is good
-	err      *entity.Error
+	err      *model.Error
 }
 
 func (v *verdict) refuse(reason error) *verdict {
@@ -54,8 +54,8 @@ func (v *verdict) at(now time.Time) (Identity, error) {
 	return v.id, nil
 }
 
-func errRefused(reason error) *entity.Error {
-	return entity.Errorf(entity.Unauthenticated, "the token is refused: %v", reason)
+func errRefused(reason error) *model.Error {
+	return model.Errorf(model.Unauthenticated, "the token is refused: %v", reason)
 }
 
 func (v *verdict) size(token string) int {

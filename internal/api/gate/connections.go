@@ -11,8 +11,8 @@ import (
 
 	"google.golang.org/grpc/peer"
 
-	"writ/actors/entity"
 	"writ/base/fair"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/base/system"
 	"writ/internal/api/auth"
@@ -182,7 +182,7 @@ func (cs *Connections) makeSpace(who Owner) (surplus *Conn, err error) {
 	case who.Operator && cs.stats.Clients < cs.max+operatorReserve:
 		return nil, nil //nolint:nilnil // from the reserve
 	case full:
-		return nil, entity.Overload("gateway.Connections", int64(cs.max), "%d client connections are in use on this node", cs.stats.Clients).Retry(reclaimIdle)
+		return nil, model.Overload("gateway.Connections", int64(cs.max), "%d client connections are in use on this node", cs.stats.Clients).Retry(reclaimIdle)
 	}
 	return nil, errShare("gateway.Connections", int64(cs.max), who.Tenant, "connections")
 }

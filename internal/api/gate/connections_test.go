@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 )
 
@@ -84,7 +84,7 @@ func TestConnectionsAtTheLimit(t *testing.T) {
 			for {
 				c := accept()
 				if err := c.ClaimFor(who); err != nil {
-					if entity.ReasonOf(err) != entity.Overloaded {
+					if model.ReasonOf(err) != model.Overloaded {
 						t.Error(err)
 					}
 					_ = c.Close()

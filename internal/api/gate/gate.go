@@ -10,8 +10,8 @@ import (
 	"golang.org/x/time/rate"
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/base/fair"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/auth"
 	nodev1 "writ/proto/writ/node/v1"
@@ -206,7 +206,7 @@ func (p *Pass) Leave(err error) {
 }
 
 // Await is like [Gate.Enter] for a call to an entity, and also waits for the call's turn.
-func (a *Gate) Await(ctx context.Context, ref entity.Ref, request proto.Message) (p Pass, err error) {
+func (a *Gate) Await(ctx context.Context, ref model.Ref, request proto.Message) (p Pass, err error) {
 	p = Pass{gate: a, call: Call{ref, KeyOf(request)}}
 	p.seniority = a.retries.seniority(p.call)
 	work := workOf(ctx, ref, p.seniority)
@@ -238,7 +238,7 @@ func (a *Gate) Await(ctx context.Context, ref entity.Ref, request proto.Message)
 	return p, err
 }
 
-func workOf(ctx context.Context, ref entity.Ref, s fair.Seniority) fair.Work {
+func workOf(ctx context.Context, ref model.Ref, s fair.Seniority) fair.Work {
 	deadline, _ := ctx.Deadline()
 	return fair.Work{Owner: fair.Owner{Tenant: ref.Tenant, Kind: ref.Kind}, Deadline: deadline, Seniority: s}
 }
@@ -264,7 +264,7 @@ func (a *Gate) Shed(c Call, deadline time.Time) error {
 	return err
 }
 
-func (a *Gate) shed(ref entity.Ref, work fair.Work) error {
+func (a *Gate) shed(ref model.Ref, work fair.Work) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	full := a.total.calls >= a.maxCalls
@@ -279,7 +279,7 @@ func (a *Gate) shed(ref entity.Ref, work fair.Work) error {
 }
 
 // AwaitList is like [Gate.EnterSized] for a list of a kind's entities, and also waits for its turn.
-func (a *Gate) AwaitList(ctx context.Context, ref entity.Ref, bytes int64) (leave func(), err error) {
+func (a *Gate) AwaitList(ctx context.Context, ref model.Ref, bytes int64) (leave func(), err error) {
 	work := workOf(ctx, ref, 0)
 	if err := a.shed(ref, work); err != nil {
 		return nil, err
@@ -319,7 +319,7 @@ func (a *Gate) EnterSized(tenant string, bytes int64) (leave func(), err error) 
 // The decoded call must still be admitted separately.
 func (a *Gate) Reserve(tenant string, bytes int) (leave func(), err error) {
 	if int64(bytes) > a.maxBytes { // no retry would help
-		return nil, entity.OverLimit("decoded request", "gateway.InFlightBytes", bytes, int(a.maxBytes))
+		return nil, model.OverLimit("decoded request", "gateway.InFlightBytes", bytes, int(a.maxBytes))
 	}
 	return a.take(charge{tenant: tenant, bytes: int64(bytes), decoding: true})
 }
@@ -347,7 +347,7 @@ func (a *Gate) admit(c charge) (leave func(), noWait string, err error) {
 	// other call in progress. Otherwise the call could never run under a limit of 1, which is always nearly
 	// reached.
 	if err == nil && c.alwaysWaits && noWait != "" && t.calls > 0 {
-		err = entity.Errorf(entity.Overloaded, "this call may have to wait, and the rest of limit %s is kept for calls that do not: retry", noWait).
+		err = model.Errorf(model.Overloaded, "this call may have to wait, and the rest of limit %s is kept for calls that do not: retry", noWait).
 			With("limit", noWait)
 	}
 	if err == nil && c.tenant != "" {
@@ -401,8 +401,8 @@ func (a *Gate) tenant(name string) *tenantLoad {
 
 func (a *Gate) maxWaits() int { return max(1, a.maxCalls/waitShare) }
 
-func (a *Gate) errFull() *entity.Error {
-	return entity.Overload(a.limit, int64(a.limitValue), "%d %s are in progress on this node", a.maxCalls, a.what)
+func (a *Gate) errFull() *model.Error {
+	return model.Overload(a.limit, int64(a.limitValue), "%d %s are in progress on this node", a.maxCalls, a.what)
 }
 
 func (a *Gate) checkTotal(c charge) error {
@@ -410,9 +410,9 @@ func (a *Gate) checkTotal(c charge) error {
 	case a.total.calls >= a.maxCalls:
 		return a.errFull()
 	case a.total.bytes+c.bytes > a.maxBytes:
-		return entity.Overload("gateway.InFlightBytes", a.maxBytes, "%d bytes of %s are in progress on this node", a.total.bytes, a.what)
+		return model.Overload("gateway.InFlightBytes", a.maxBytes, "%d bytes of %s are in progress on this node", a.total.bytes, a.what)
 	case c.waits > 0 && a.total.waits >= a.maxWaits():
-		return entity.Overload("gateway.InFlight", int64(a.maxCalls),
+		return model.Overload("gateway.InFlight", int64(a.maxCalls),
 			"%d reads that wait for a version are in progress among the %s of this node; they are limited to 1/%d of the capacity", a.total.waits, a.what, waitShare)
 	}
 	return nil
@@ -427,7 +427,7 @@ func (a *Gate) checkTenant(t *tenantLoad, c charge) error {
 		name, maximum = "tenant.streams", t.limits.Streams
 	}
 	if maximum > 0 && t.calls >= maximum {
-		return entity.Overload(name, int64(maximum), "tenant %q has %d %s in progress on this node", c.tenant, t.calls, a.what)
+		return model.Overload(name, int64(maximum), "tenant %q has %d %s in progress on this node", c.tenant, t.calls, a.what)
 	}
 	if a.credentials.Shared(c.tenant) {
 		switch {
@@ -443,7 +443,7 @@ func (a *Gate) checkTenant(t *tenantLoad, c charge) error {
 		return nil
 	}
 	if wait := t.pay(time.Now()); wait > 0 {
-		return entity.Overload("tenant.rate", int64(t.limits.Rate), "tenant %q sends too many %s per second to this node", c.tenant, a.what).Retry(wait)
+		return model.Overload("tenant.rate", int64(t.limits.Rate), "tenant %q sends too many %s per second to this node", c.tenant, a.what).Retry(wait)
 	}
 	return nil
 }

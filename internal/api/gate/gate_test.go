@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/auth"
 )
@@ -16,7 +16,7 @@ import (
 func fill(a *Gate, c charge) (admitted int, limit string) {
 	for ; ; admitted++ {
 		if _, err := a.take(c); err != nil {
-			e, _ := errors.AsType[*entity.Error](err)
+			e, _ := errors.AsType[*model.Error](err)
 			return admitted, e.Details["limit"]
 		}
 	}

@@ -10,8 +10,8 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"writ/actors/entity"
 	"writ/base/fair"
+	"writ/base/model"
 	"writ/base/rpc"
 )
 
@@ -69,18 +69,18 @@ type place struct {
 
 // newQueue returns an empty queue. full is the refusal of a gate that has reached its limit on calls. weight is
 // as in window.
-func newQueue(full *entity.Error, weight int) *queue {
-	late := entity.Errorf(entity.Overloaded, "the node is overloaded: retry later with the same key").
+func newQueue(full *model.Error, weight int) *queue {
+	late := model.Errorf(model.Overloaded, "the node is overloaded: retry later with the same key").
 		With("limit", DelayLimit).With("max", strconv.FormatInt(fair.TargetDelay.Milliseconds(), 10))
 	return &queue{
 		yield: runtime.Gosched, window: window{size: idleWindow / weight, weight: weight}, timeout: fair.MaxWait, hangUps: map[string]int{},
-		tooLate: refusals{model: late}, tooMany: refusals{model: full},
+		tooLate: refusals{template: late}, tooMany: refusals{template: full},
 	}
 }
 
 // ownerOf returns the path by which calls take turns. The entities of a kind are hashed into a few groups,
 // because an owner without a backlog is never refused. Calls that need only an outcome take turns with the kinds.
-func ownerOf(ref entity.Ref, work fair.Work) [3]string {
+func ownerOf(ref model.Ref, work fair.Work) [3]string {
 	if work.Seniority == fair.Begun {
 		ref.Kind = "outcomes of " + ref.Kind
 	}
@@ -91,7 +91,7 @@ func ownerOf(ref entity.Ref, work fair.Work) [3]string {
 
 // shed returns the refusal for a call that would wait too long, or nil. full says that the gate has reached its
 // limit on calls.
-func (q *queue) shed(ref entity.Ref, work fair.Work, full bool) error {
+func (q *queue) shed(ref model.Ref, work fair.Work, full bool) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if full {
@@ -115,7 +115,7 @@ func (q *queue) refuse(now time.Time, work fair.Work, with *refusals) error {
 
 // enter waits for a place, which the caller must pass to leave. After an error, the call has not been executed.
 // light says that its owner has few calls in progress.
-func (q *queue) enter(ctx context.Context, ref entity.Ref, work fair.Work, light bool) (place, error) {
+func (q *queue) enter(ctx context.Context, ref model.Ref, work fair.Work, light bool) (place, error) {
 	now, timeout := time.Now(), fair.MaxWait
 	deadline, bounded := ctx.Deadline()
 	if bounded {
@@ -299,14 +299,14 @@ func (q *queue) stats() QueueStats {
 // refusals caches the errors that differ only in their retry delay, because building and encoding an error
 // would be the largest part of a refusal's cost.
 type refusals struct {
-	model   *entity.Error
-	byDelay [fair.MaxRetry/tick + 1]error
+	template *model.Error
+	byDelay  [fair.MaxRetry/tick + 1]error
 }
 
 func (r *refusals) after(retry time.Duration) error {
 	cached := &r.byDelay[retry/tick]
 	if *cached == nil {
-		e := *r.model
+		e := *r.template
 		*cached = rpc.PrepareError(e.Retry(retry.Truncate(tick)))
 	}
 	return *cached

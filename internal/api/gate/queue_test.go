@@ -12,7 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/auth"
 	writv1 "writ/proto/writ/v1"
@@ -56,7 +56,7 @@ func (m *machine) compute(cost time.Duration) time.Duration {
 
 // callers make calls, and count their results under machine.mu.
 type callers struct {
-	ref     entity.Ref // without an id, each call has its own
+	ref     model.Ref // without an id, each call has its own
 	timeout time.Duration
 	hangUp  bool          // the gate does not learn the timeout
 	cost    time.Duration // of a call, unless it is the usual one
@@ -77,7 +77,7 @@ func (m *machine) offer(c *callers, n int, over time.Duration) {
 	}
 }
 
-func (m *machine) call(c *callers, ref entity.Ref) {
+func (m *machine) call(c *callers, ref model.Ref) {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(context.Background(), c.timeout)
 	defer cancel()
@@ -93,7 +93,7 @@ func (m *machine) call(c *callers, ref entity.Ref) {
 	defer m.mu.Unlock()
 	c.slowest = max(c.slowest, time.Since(began))
 	switch {
-	case entity.ReasonOf(err) == entity.Overloaded:
+	case model.ReasonOf(err) == model.Overloaded:
 		c.refused++
 	case ctx.Err() != nil:
 		c.wasted++
@@ -160,8 +160,8 @@ func TestGateAbsorbsABurst(t *testing.T) {
 }
 
 func TestGateSharesFairly(t *testing.T) {
-	modest := entity.Ref{Tenant: "acme", Kind: "order", ID: "a"}
-	for _, greedy := range []entity.Ref{{Tenant: "beta", Kind: "order"}, {Tenant: "acme", Kind: "cart"}, {Tenant: "acme", Kind: "order", ID: "hot"}} {
+	modest := model.Ref{Tenant: "acme", Kind: "order", ID: "a"}
+	for _, greedy := range []model.Ref{{Tenant: "beta", Kind: "order"}, {Tenant: "acme", Kind: "cart"}, {Tenant: "acme", Kind: "order", ID: "hot"}} {
 		onMachine(t, func(m *machine) {
 			flood, few := callers{ref: greedy, timeout: 5 * time.Second}, callers{ref: modest, timeout: 5 * time.Second}
 			m.running.Go(func() { m.offer(&flood, 3*capacity*20, 20*time.Second) })
@@ -177,9 +177,9 @@ func TestGateSharesFairly(t *testing.T) {
 
 func TestExpensiveCallsLeaveTheCPUsPromptForLightOwners(t *testing.T) {
 	const perSecond, seconds = 15, 40
-	for _, owner := range []entity.Ref{{Tenant: "beta", Kind: "order"}, {Tenant: "acme", Kind: "cart"}} {
+	for _, owner := range []model.Ref{{Tenant: "beta", Kind: "order"}, {Tenant: "acme", Kind: "cart"}} {
 		onMachine(t, func(m *machine) {
-			heavy := callers{ref: entity.Ref{Tenant: "acme", Kind: "order"}, timeout: 10 * time.Second, cost: time.Second / perSecond}
+			heavy := callers{ref: model.Ref{Tenant: "acme", Kind: "order"}, timeout: 10 * time.Second, cost: time.Second / perSecond}
 			m.running.Go(func() { m.offer(&heavy, 3*perSecond*seconds, seconds*time.Second) })
 			m.offer(&callers{ref: owner, timeout: time.Minute, cost: time.Millisecond}, 200, seconds/2*time.Second)
 			light := callers{ref: owner, timeout: 2 * time.Second, cost: time.Millisecond}
@@ -196,7 +196,7 @@ func TestCallsThatNeedNoCPUKeepNobodyOut(t *testing.T) {
 	onMachine(t, func(m *machine) {
 		began := time.Now()
 		for range 4000 {
-			pass, err := m.gate.Await(context.Background(), entity.Ref{}, &writv1.SubmitRequest{})
+			pass, err := m.gate.Await(context.Background(), model.Ref{}, &writv1.SubmitRequest{})
 			if err != nil {
 				t.Error(err)
 				return
@@ -217,7 +217,7 @@ func TestWaitingReadsDelayNoCommand(t *testing.T) {
 			if i >= 4*idleWindow {
 				request = &writv1.SubmitRequest{}
 			}
-			pass, err := m.gate.Await(context.Background(), entity.Ref{}, request)
+			pass, err := m.gate.Await(context.Background(), model.Ref{}, request)
 			if err != nil {
 				t.Error(err)
 				return
@@ -232,7 +232,7 @@ func TestWaitingReadsDelayNoCommand(t *testing.T) {
 
 func TestRefusalAllocatesNothing(t *testing.T) {
 	onMachine(t, func(m *machine) {
-		ref := entity.Ref{Kind: "order", ID: "a"}
+		ref := model.Ref{Kind: "order", ID: "a"}
 		m.offer(&callers{ref: ref, timeout: 2 * time.Second}, 3*capacity*10, 10*time.Second)
 		if n := testing.AllocsPerRun(20_000, func() {
 			if rpc.ToStatus(m.gate.Shed(Call{Ref: ref}, time.Now())) == nil {
@@ -265,7 +265,7 @@ func TestOneKindCannotKeepTheGateFull(t *testing.T) {
 		m.gate.maxCalls = 100
 		fill := func(kind string) (leaves []func()) {
 			for {
-				pass, err := m.gate.Await(context.Background(), entity.Ref{Tenant: auth.DefaultTenant, Kind: kind}, &writv1.SubmitRequest{})
+				pass, err := m.gate.Await(context.Background(), model.Ref{Tenant: auth.DefaultTenant, Kind: kind}, &writv1.SubmitRequest{})
 				if err != nil {
 					return leaves
 				}
@@ -286,14 +286,14 @@ func TestOneKindCannotKeepTheGateFull(t *testing.T) {
 
 func TestAFullWindowAdmitsLightOwnersAndOutcomes(t *testing.T) {
 	onMachine(t, func(m *machine) {
-		heavy, command := entity.Ref{Tenant: auth.DefaultTenant, Kind: "heavy", ID: "a"}, &writv1.SubmitRequest{IdempotencyKey: "k"}
+		heavy, command := model.Ref{Tenant: auth.DefaultTenant, Kind: "heavy", ID: "a"}, &writv1.SubmitRequest{IdempotencyKey: "k"}
 		pass, _ := m.gate.Await(context.Background(), heavy, command) // the gate is empty
 		pass.Leave(context.DeadlineExceeded)
 		m.running.Go(func() { m.offer(&callers{ref: heavy, timeout: 2 * time.Second}, 3*capacity*20, 20*time.Second) })
 		<-time.After(15 * time.Second)
 		for name, within := range map[string]time.Duration{"light": 0, "heavy": tick} {
 			began := time.Now()
-			pass, err := m.gate.Await(context.Background(), entity.Ref{Tenant: heavy.Tenant, Kind: name, ID: heavy.ID}, command)
+			pass, err := m.gate.Await(context.Background(), model.Ref{Tenant: heavy.Tenant, Kind: name, ID: heavy.ID}, command)
 			if err != nil || time.Since(began) > within {
 				t.Fatalf("the call to the %s kind has waited %v: %v", name, time.Since(began), err)
 			}
@@ -310,7 +310,7 @@ func TestListsWaitWhileTheCPUsAreBusy(t *testing.T) {
 			m.running.Go(func() {
 				ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 				defer cancel()
-				if leave, err := m.gate.AwaitList(ctx, entity.Ref{Tenant: auth.DefaultTenant}, 1); err == nil {
+				if leave, err := m.gate.AwaitList(ctx, model.Ref{Tenant: auth.DefaultTenant}, 1); err == nil {
 					m.compute(time.Second / 20)
 					leave()
 				}

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/actors/entity"
 	"writ/base/fair"
+	"writ/base/model"
 )
 
 // maxRetries is the number of calls in each of the two generations of a [retries].
@@ -17,7 +17,7 @@ const maxRetries = 1 << 15
 
 // Call names a call across its attempts. Key is its idempotency key, and empty for a read.
 type Call struct {
-	entity.Ref
+	model.Ref
 	Key string
 }
 
@@ -95,10 +95,10 @@ func (r *retries) refused(c Call) { r.note(c, func(begun bool) bool { return beg
 
 // ended records the result of an attempt that has passed the gate. known says that the call had a seniority.
 func (r *retries) ended(c Call, known bool, err error) {
-	switch reason := entity.ReasonOf(err); {
-	case reason == entity.Overloaded, reason == entity.NotYet, reason == entity.NotExecuted:
+	switch reason := model.ReasonOf(err); {
+	case reason == model.Overloaded, reason == model.NotYet, reason == model.NotExecuted:
 		r.note(c, func(bool) bool { return false })
-	case reason == entity.OutcomeUnknown, reason == entity.InFlight, errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
+	case reason == model.OutcomeUnknown, reason == model.InFlight, errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		r.note(c, func(bool) bool { return c.Key != "" })
 	case known:
 		hash := maphash.Comparable(r.seed, c)

@@ -3,12 +3,12 @@ package gate
 import (
 	"time"
 
-	"writ/actors/entity"
 	"writ/base/fair"
+	"writ/base/model"
 )
 
 func errShare(limit string, maximum int64, tenant, what string) error {
-	return entity.Overload(limit, maximum, "tenant %q has used up its fair share of the %s on this node", tenant, what).With("share", "tenant")
+	return model.Overload(limit, maximum, "tenant %q has used up its fair share of the %s on this node", tenant, what).With("share", "tenant")
 }
 
 // contendedFor is how long the kinds are held to their fair shares after one was crowded out. At other times,
@@ -41,6 +41,6 @@ func (a *Gate) checkKind(name string, kind *inProgress) error {
 	if time.Since(a.contended) >= contendedFor {
 		return nil
 	}
-	return entity.Overload(limit, maximum, "kind %q has used up its fair share of the %s on this node", name, a.what).
+	return model.Overload(limit, maximum, "kind %q has used up its fair share of the %s on this node", name, a.what).
 		With("share", "kind").Retry(time.Second)
 }

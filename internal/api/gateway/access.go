@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/auth"
 	writv1 "writ/proto/writ/v1"
@@ -86,8 +86,8 @@ func (s *EntityService) Reauthorize(ctx context.Context, id auth.Identity, permi
 }
 
 // errAnswerWithheld is the error of a change whose caller has lost its permission while it was in progress.
-func errAnswerWithheld(needed string, refusal error) *entity.Error {
-	return entity.Errorf(entity.OutcomeUnknown, "the call may have taken effect, but its token was removed or changed meanwhile: repeat it with %s (%v)", needed, refusal)
+func errAnswerWithheld(needed string, refusal error) *model.Error {
+	return model.Errorf(model.OutcomeUnknown, "the call may have taken effect, but its token was removed or changed meanwhile: repeat it with %s (%v)", needed, refusal)
 }
 
 // nameTenant tells the caller of a unary gRPC call for which tenant it acts. It uses a trailer, because gRPC does not
@@ -133,7 +133,7 @@ func (s *EntityService) permit(id auth.Identity, permission auth.Permission, kin
 
 // NoteRefusal counts and logs an error if it is UNAUTHENTICATED or DENIED.
 func (s *EntityService) NoteRefusal(ctx context.Context, method string, err error) {
-	if e, ok := errors.AsType[*entity.Error](err); ok {
+	if e, ok := errors.AsType[*model.Error](err); ok {
 		s.refusals.note(ctx, method, e.Reason, e.Message)
 	}
 }
@@ -164,8 +164,8 @@ type refusalLog struct {
 	unlogged                int
 }
 
-func (l *refusalLog) note(ctx context.Context, method string, reason entity.Reason, message string) {
-	if reason != entity.Unauthenticated && reason != entity.Denied {
+func (l *refusalLog) note(ctx context.Context, method string, reason model.Reason, message string) {
+	if reason != model.Unauthenticated && reason != model.Denied {
 		return
 	}
 	from := origin(ctx)
@@ -175,10 +175,10 @@ func (l *refusalLog) note(ctx context.Context, method string, reason entity.Reas
 	}
 }
 
-func (l *refusalLog) count(from string, reason entity.Reason) (unlogged int, due bool) {
+func (l *refusalLog) count(from string, reason model.Reason) (unlogged int, due bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if reason == entity.Denied {
+	if reason == model.Denied {
 		l.denied++
 	} else {
 		l.unauthenticated++

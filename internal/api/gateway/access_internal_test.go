@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 func TestRefusalsAreLoggedWithinARate(t *testing.T) {
@@ -18,7 +18,7 @@ func TestRefusalsAreLoggedWithinARate(t *testing.T) {
 		var out bytes.Buffer
 		l := refusalLog{log: slog.New(slog.NewTextHandler(&out, nil))}
 		refuse := func(host string) {
-			l.note(WithPeer(t.Context(), host+":1"), "submit", entity.Unauthenticated, "no token")
+			l.note(WithPeer(t.Context(), host+":1"), "submit", model.Unauthenticated, "no token")
 		}
 		for i := range 1000 {
 			refuse("noisy")

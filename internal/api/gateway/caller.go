@@ -6,13 +6,13 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/auth"
 	writv1 "writ/proto/writ/v1"
 )
 
-// This file has the entry points for calls that do not arrive over gRPC. They return an *entity.Error or a
+// This file has the entry points for calls that do not arrive over gRPC. They return a *model.Error or a
 // context's error. A caller can also use the gRPC methods Read, Outcome and Cancel directly: pass them the
 // context from Authenticate, and convert their errors with rpc.FromStatus.
 
@@ -49,7 +49,7 @@ func (s *EntityService) AdmitAs(tenant string, bytes int) (leave func(), err err
 
 // SubmitAs sends one command for a caller that is already authorized. If the handler rejects the command, the
 // rejection is part of the response: see [rpc.RejectionOf].
-func (s *EntityService) SubmitAs(ctx context.Context, tenant string, from entity.Caller, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
+func (s *EntityService) SubmitAs(ctx context.Context, tenant string, from model.Caller, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
 	answer, err := s.submit(ctx, tenant, from, req)
 	if err != nil {
 		return nil, rpc.FromStatus(ctx, s.status(err), true)

@@ -8,14 +8,14 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gate"
 	writv1 "writ/proto/writ/v1"
 )
 
-// Catalog lists, counts, shows and watches a tenant's entities. It returns an *[entity.Error] or a context's
+// Catalog lists, counts, shows and watches a tenant's entities. It returns a *[model.Error] or a context's
 // error.
 type Catalog interface {
 	Journals
@@ -74,7 +74,7 @@ func (s *CatalogService) Show(ctx context.Context, req *writv1.ShowRequest) (*wr
 	}
 	if !id.May(auth.View) {
 		if req.GetTable() != "" {
-			return nil, s.api.status(entity.Errorf(entity.Denied, "reading a table needs the permission view; clients read tables through the kind's queries"))
+			return nil, s.api.status(model.Errorf(model.Denied, "reading a table needs the permission view; clients read tables through the kind's queries"))
 		}
 		res.Tables, res.More = nil, slices.DeleteFunc(res.GetMore(), func(list string) bool { return list == "tables" })
 	}
@@ -98,7 +98,7 @@ func find[Req proto.Message, Res any](ctx context.Context, s *CatalogService, me
 	if err = cmp.Or(err, knownConsistency(consistencyOf(req))); err != nil {
 		return nil, s.api.status(err)
 	}
-	leave, err := s.lists.AwaitList(ctx, entity.Ref{Tenant: id.Tenant, Kind: of.GetKind()}, answerBytes)
+	leave, err := s.lists.AwaitList(ctx, model.Ref{Tenant: id.Tenant, Kind: of.GetKind()}, answerBytes)
 	if err != nil {
 		return nil, s.api.status(err)
 	}
@@ -135,7 +135,7 @@ func (s *CatalogService) Watch(req *writv1.WatchRequest, stream writv1.CatalogSe
 	return rpc.ToStatus(s.Changes(stream.Context(), req, stream.Send))
 }
 
-// Changes is like Watch, but works with any transport. It returns an *[entity.Error], the context's error, or
+// Changes is like Watch, but works with any transport. It returns a *[model.Error], the context's error, or
 // the error of send.
 func (s *CatalogService) Changes(ctx context.Context, req *writv1.WatchRequest, send func(*writv1.WatchResponse) error) error {
 	of, size := subject(&writv1.Selection{Kind: req.GetKind()}), s.catalog.StreamBytes()
@@ -160,7 +160,7 @@ func (s *CatalogService) Changes(ctx context.Context, req *writv1.WatchRequest, 
 		}
 		if req.GetAllTenants() {
 			if now, err := s.api.credentials.Authenticate(ctx); err != nil || !slices.Equal(now.ReadableTenants(), tenants) {
-				return cmp.Or[error](err, entity.Errorf(entity.Expired, "the token may read other tenants now: start again with the existing entities"))
+				return cmp.Or[error](err, model.Errorf(model.Expired, "the token may read other tenants now: start again with the existing entities"))
 			}
 		}
 		return send(batch)
@@ -178,7 +178,7 @@ func (s *CatalogService) Changes(ctx context.Context, req *writv1.WatchRequest, 
 // readableTenants returns the tenants of a stream of all tenants. The audit log names them "*".
 func (s *CatalogService) readableTenants(ctx context.Context, req *writv1.WatchRequest) ([]string, error) {
 	if req.GetId() != "" {
-		return nil, entity.Errorf(entity.Invalid, "all_tenants is for a whole kind: leave out the id")
+		return nil, model.Errorf(model.Invalid, "all_tenants is for a whole kind: leave out the id")
 	}
 	id, err := s.api.credentials.Authenticate(ctx)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
@@ -18,7 +18,7 @@ import (
 // batchFor has one lane to an entity of the shard.
 func batchFor(shard uint32) *nodev1.DeliverBatchRequest {
 	lane := batch()
-	for i, to := 0, lane.GetRows()[0].GetDestination(); sharding.Unsplit(shards).Locate(entity.Ref{Tenant: to.Tenant, Kind: to.Kind, ID: to.Id}) != shard; i++ {
+	for i, to := 0, lane.GetRows()[0].GetDestination(); sharding.Unsplit(shards).Locate(model.Ref{Tenant: to.Tenant, Kind: to.Kind, ID: to.Id}) != shard; i++ {
 		to.Id = fmt.Sprint(i)
 	}
 	return &nodev1.DeliverBatchRequest{Shard: shard, Lanes: []*nodev1.DeliverRequest{lane}}
@@ -46,7 +46,7 @@ func (h scriptedHost) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatch
 	case moved:
 		return pointsTo("n3")
 	case overloaded:
-		return entity.Overload("limit", 1, "full")
+		return model.Overload("limit", 1, "full")
 	case frozen:
 		<-ctx.Done()
 		return ctx.Err()
@@ -75,7 +75,7 @@ func TestBatchesOfABundleEndByThemselves(t *testing.T) {
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				got[batch] += string(entity.ReasonOf(err))
+				got[batch] += string(model.ReasonOf(err))
 			}
 			left--
 			if left == 1 { // the frozen one has held up no other
@@ -83,8 +83,8 @@ func TestBatchesOfABundleEndByThemselves(t *testing.T) {
 				c.routers["n1"].Wake()
 			}
 		})
-	unknown := string(entity.OutcomeUnknown)
-	if want := [outcomes]string{served: "n2", moved: "n3", overloaded: string(entity.Overloaded), frozen: unknown, panicking: unknown}; got != want {
+	unknown := string(model.OutcomeUnknown)
+	if want := [outcomes]string{served: "n2", moved: "n3", overloaded: string(model.Overloaded), frozen: unknown, panicking: unknown}; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	calls := 0

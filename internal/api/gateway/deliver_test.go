@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -37,7 +37,7 @@ func (h unevenHost) DeliverBatch(_ context.Context, req *nodev1.DeliverBatchRequ
 	for i, lane := range slices.Backward(req.GetLanes()) {
 		n := lane.GetRows()[0].GetLaneSequence()
 		if n == 2 {
-			answered(i, nil, entity.Errorf(entity.NotExecuted, "not now").Retry(time.Minute))
+			answered(i, nil, model.Errorf(model.NotExecuted, "not now").Retry(time.Minute))
 			continue
 		}
 		if n == 1 {
@@ -61,7 +61,7 @@ func TestEachLaneHasItsAnswer(t *testing.T) {
 	answers := 0
 	must(t, router.DeliverBatch(ctx(t), req, func(lane int, answer *nodev1.DeliverResponse, err error) {
 		good := err == nil && answer.GetApplied() == uint64(lane+1)
-		if e, ok := errors.AsType[*entity.Error](err); lane == 1 {
+		if e, ok := errors.AsType[*model.Error](err); lane == 1 {
 			good = ok && e.Message == "not now" && e.RetryAfter == time.Minute
 		}
 		if !good {

@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/observe"
 	"writ/base/rpc"
 	"writ/internal/api/auth"
@@ -18,7 +18,7 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Forwarder carries a client's call to the leader of its entity's shard. It returns an *[entity.Error] or the
+// Forwarder carries a client's call to the leader of its entity's shard. It returns a *[model.Error] or the
 // context's error. *[route.Router] implements it.
 type Forwarder interface {
 	Route(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error)
@@ -27,7 +27,7 @@ type Forwarder interface {
 // EntityConfig holds what an [EntityService] needs. All fields but Names, Tracer, Audit, CheckKind and
 // CheckTenant must be set.
 type EntityConfig struct {
-	Registry    *entity.Registry
+	Registry    *model.Registry
 	Forwarder   Forwarder
 	Credentials *auth.Credentials
 	Limits      rpc.Limits
@@ -147,7 +147,7 @@ func (s *EntityService) submitFor(ctx context.Context, id auth.Identity, req *wr
 }
 
 // submit executes one command, from a unary call or a stream, within a trace span.
-func (s *EntityService) submit(ctx context.Context, tenant string, from entity.Caller, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
+func (s *EntityService) submit(ctx context.Context, tenant string, from model.Caller, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
 	traceparent := traceOf(ctx)
 	span := s.begin(traceparent, tenant, req)
 	if span == nil {
@@ -173,7 +173,7 @@ func (s *EntityService) begin(traceparent, tenant string, req *writv1.SubmitRequ
 }
 
 // forward admits and validates a command, and sends it to its leader.
-func (s *EntityService) forward(ctx context.Context, tenant, traceparent string, from entity.Caller, req *writv1.SubmitRequest) (_ *writv1.SubmitResponse, err error) {
+func (s *EntityService) forward(ctx context.Context, tenant, traceparent string, from model.Caller, req *writv1.SubmitRequest) (_ *writv1.SubmitResponse, err error) {
 	kind, command, began := req.GetEntity().GetKind(), string(req.GetCommand().MessageName()), time.Now()
 	defer func() { s.unserved.noteCommand(ctx, kind, command, began, err) }()
 	pass, err := s.gate.Await(ctx, s.owner(refOf(tenant, req.GetEntity())), req)
@@ -309,16 +309,16 @@ func (s *EntityService) status(err error) error {
 	return rpc.ToStatus(err)
 }
 
-// logUntyped logs err if it has no [entity.Reason] and is not a context's error. An error that is logged here
+// logUntyped logs err if it has no [model.Reason] and is not a context's error. An error that is logged here
 // indicates a bug in Writ, and its text is hidden from callers.
 func logUntyped(log *slog.Logger, err error) {
-	if entity.ReasonOf(err) == "" && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) {
+	if model.ReasonOf(err) == "" && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) {
 		log.Error("call failed without a reason", slog.Any("error", err))
 	}
 }
 
 func errMismatchedAnswer() error {
-	return entity.Errorf(entity.OutcomeUnknown, "the leader's answer is of another kind than the call: retry with the same key")
+	return model.Errorf(model.OutcomeUnknown, "the leader's answer is of another kind than the call: retry with the same key")
 }
 
 // traceOf returns the call's W3C traceparent, or "" if it is missing or malformed. Of several, which a proxy may

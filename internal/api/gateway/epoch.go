@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"writ/actors/entity"
 	"writ/base/metastate"
+	"writ/base/model"
 	"writ/base/rpc"
 )
 
@@ -59,7 +59,7 @@ func (f epochFence) check(ctx context.Context, method string) error {
 	}
 	for _, text := range metadata.ValueFromIncomingContext(ctx, metastate.EpochHeader) {
 		if seen := metastate.ParsePosition(text); seen.Replaces(f.position()) {
-			return rpc.ToStatus(entity.Errorf(entity.NotExecuted, "this node's cluster was replaced by a restored one (epoch %d) that has already answered this client: stop the node, or restart the client if that restore was abandoned", seen.Epoch))
+			return rpc.ToStatus(model.Errorf(model.NotExecuted, "this node's cluster was replaced by a restored one (epoch %d) that has already answered this client: stop the node, or restart the client if that restore was abandoned", seen.Epoch))
 		}
 	}
 	return nil

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
@@ -34,7 +34,7 @@ func TestFrozenLeader(t *testing.T) {
 		},
 	}
 	const version = 3
-	refusing := fails(entity.Errorf(entity.VersionMismatch, "another version"))
+	refusing := fails(model.Errorf(model.VersionMismatch, "another version"))
 	c := start(t, setup{
 		hosts:  map[string]route.Executor{"n1": fails(errors.New("not me")), "n2": frozen, "n3": echoes(version), "n4": refusing},
 		leader: "n2",
@@ -97,7 +97,7 @@ func TestFrozenLeader(t *testing.T) {
 				}
 				return
 			}
-			if code, reason, _, _ := info(got.err); code != codes.Unavailable || reason != string(entity.OutcomeUnknown) {
+			if code, reason, _, _ := info(got.err); code != codes.Unavailable || reason != string(model.OutcomeUnknown) {
 				t.Errorf("got %v %s, want an unknown outcome", code, reason)
 			}
 		})

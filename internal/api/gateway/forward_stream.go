@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gate"
@@ -45,7 +45,7 @@ func (s forwardService) answer(ctx context.Context, req *nodev1.ForwardStreamReq
 	// Check the sending node's secret on each call, not only when the stream opens. The secret comes from a
 	// gossip key, and removing that key must also take effect on open streams.
 	if s.secret.Check(ctx) != nil {
-		return nil, entity.Errorf(entity.NotExecuted, "the gossip key of the node that took the call has been removed on the leader: see \"writ security status\"")
+		return nil, model.Errorf(model.NotExecuted, "the gossip key of the node that took the call has been removed on the leader: see \"writ security status\"")
 	}
 	answer, err := s.node.Forward(ctx, req.GetCall())
 	return &nodev1.ForwardStreamResponse{Tag: req.GetTag(), Answer: answer, Error: status.Convert(err).Proto()}, nil

@@ -4,7 +4,7 @@ import (
 	"context"
 	"testing"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -41,7 +41,7 @@ func TestAuditCallsCheckTheCluster(t *testing.T) {
 			if err := call(peers, clusterID); err != nil {
 				t.Errorf("same cluster: %v", err)
 			}
-			if err := call(peers, "c-2"); entity.ReasonOf(err) != entity.NotExecuted {
+			if err := call(peers, "c-2"); model.ReasonOf(err) != model.NotExecuted {
 				t.Errorf("other cluster: %v, want NOT_EXECUTED", err)
 			}
 		})

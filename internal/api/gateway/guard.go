@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/tap"
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gate"
@@ -145,7 +145,7 @@ func (g guard) readmit(ctx context.Context, id *auth.Identity, method string, re
 	}
 	// A method may have chosen the parts of its answer by the caller's other permissions.
 	if err == nil && !now.Covers(*id) {
-		err = entity.Errorf(entity.NotExecuted, "the token's permissions have changed during the call: repeat it")
+		err = model.Errorf(model.NotExecuted, "the token's permissions have changed during the call: repeat it")
 	}
 	if permission, _ := auth.PermissionOf(method); err != nil && permission.Audited() {
 		return errAnswerWithheld("a valid token", err)
@@ -191,7 +191,7 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 	permission, listed := auth.PermissionOf(method)
 	switch {
 	case !listed:
-		return nil, nil, entity.Errorf(entity.Denied, "%s cannot be called: it is not in the gateway's permission table", method)
+		return nil, nil, model.Errorf(model.Denied, "%s cannot be called: it is not in the gateway's permission table", method)
 	case permission == auth.Nodes:
 		return nil, nil, g.node(ctx)
 	// EntityService authorizes its calls itself, because it must also check the kind of each call.
@@ -203,7 +203,7 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 		err = id.AllowMethod(method, request)
 	}
 	// A token that cannot be checked yet has not been refused, and its call will be repeated.
-	if !permission.Audited() || !g.audits(ctx) || err != nil && entity.ReasonOf(err) == entity.NotExecuted {
+	if !permission.Audited() || !g.audits(ctx) || err != nil && model.ReasonOf(err) == model.NotExecuted {
 		return &id, nil, err
 	}
 	if method == nodev1.BackupService_CopyShardRenewing_FullMethodName { // the audit log has one name for both
@@ -211,7 +211,7 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 	}
 	method = path.Base(method)
 	if err != nil {
-		g.audit.Refused(id.Name, origin(ctx), method, request, string(entity.ReasonOf(err)))
+		g.audit.Refused(id.Name, origin(ctx), method, request, string(model.ReasonOf(err)))
 		return nil, nil, err
 	}
 	// A backup reports with NoteBackup that it has finished. That report is audited, because an incremental
@@ -280,7 +280,7 @@ func (g guard) noteRefusal(ctx context.Context, method string, err *error) {
 		// Pass on the error's reason too. A handler's rejection can have the same status code as a failed
 		// permission check, and only the reason tells them apart.
 		st := status.Convert(*err)
-		g.refusals.note(ctx, method, entity.Reason(rpc.ErrorInfo(st.Proto()).GetReason()), st.Message())
+		g.refusals.note(ctx, method, model.Reason(rpc.ErrorInfo(st.Proto()).GetReason()), st.Message())
 	}
 }
 
@@ -294,14 +294,14 @@ func (g guard) finish(method string, end func(string), err *error) {
 	case st.Code() == codes.OK:
 		end("OK")
 	default: // record only the error's reason, because its message may quote the request
-		end(cmp.Or(rpc.ErrorInfo(st.Proto()).GetReason(), string(entity.OutcomeUnknown)))
+		end(cmp.Or(rpc.ErrorInfo(st.Proto()).GetReason(), string(model.OutcomeUnknown)))
 	}
 }
 
 // node returns DENIED unless the caller is a node of this cluster.
 func (g guard) node(ctx context.Context) error {
 	if p, ok := peer.FromContext(ctx); ok && (p.Addr.Network() == inProcess || tlsnet.IsClient(p.Addr)) {
-		return entity.Errorf(entity.Denied, "only nodes of this cluster may call this service, and the caller presented no certificate of a node")
+		return model.Errorf(model.Denied, "only nodes of this cluster may call this service, and the caller presented no certificate of a node")
 	}
 	return g.secret.Check(ctx)
 }
@@ -324,5 +324,5 @@ func origin(ctx context.Context) string {
 // OUTCOME_UNKNOWN, because the method may have had an effect before it panicked.
 func recovered(log *slog.Logger, method string, p any) error {
 	log.Error("call panicked", slog.String("method", method), slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
-	return entity.Errorf(entity.OutcomeUnknown, "internal error in the node, see its log: retry with the same key")
+	return model.Errorf(model.OutcomeUnknown, "internal error in the node, see its log: retry with the same key")
 }

@@ -6,13 +6,13 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/api/auth"
 )
 
 func TestUnlistedMethodIsDenied(t *testing.T) {
 	t.Parallel()
-	if _, _, err := (guard{credentials: auth.OpenCredentials()}).admit(t.Context(), "/writ.v1.EntityService/New", nil); entity.ReasonOf(err) != entity.Denied {
+	if _, _, err := (guard{credentials: auth.OpenCredentials()}).admit(t.Context(), "/writ.v1.EntityService/New", nil); model.ReasonOf(err) != model.Denied {
 		t.Error(err)
 	}
 }
@@ -23,7 +23,7 @@ func TestRemovedSecretEndsOnStreams(t *testing.T) {
 	shown, _ := secret.GetRequestMetadata(t.Context())
 	_ = secret.Use([][]byte{[]byte("the new gossip key")})
 	_, err := forwardService{secret: secret}.answer(metadata.NewIncomingContext(t.Context(), metadata.New(shown)), nil)
-	if entity.ReasonOf(err) != entity.NotExecuted || !strings.Contains(err.Error(), "removed") {
+	if model.ReasonOf(err) != model.NotExecuted || !strings.Contains(err.Error(), "removed") {
 		t.Error(err)
 	}
 }

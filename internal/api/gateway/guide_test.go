@@ -16,8 +16,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/client"
-	"writ/actors/entity"
 	"writ/base/metastate"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/route"
@@ -110,7 +110,7 @@ func TestChannelsOfTheGuide(t *testing.T) {
 			var attempts atomic.Int64
 			host := &fakeHost{forward: func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 				if attempts.Add(1) == 1 {
-					return nil, entity.Errorf(entity.OutcomeUnknown, "the leader has failed")
+					return nil, model.Errorf(model.OutcomeUnknown, "the leader has failed")
 				}
 				return submitted(&writv1.SubmitResponse{Version: 1}), nil
 			}}

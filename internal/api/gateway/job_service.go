@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"context"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/api/auth"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Jobs starts, changes and shows batch jobs. Every error from its methods is an *[entity.Error] or a
+// Jobs starts, changes and shows batch jobs. Every error from its methods is a *[model.Error] or a
 // context's error.
 type Jobs interface {
 	Start(ctx context.Context, caller auth.Identity, req *nodev1.StartJobRequest) (*nodev1.Job, error)
@@ -48,7 +48,7 @@ func (s *JobService) caller(ctx context.Context, tenant *string) (auth.Identity,
 // StartJob implements JobService. The caller must be allowed to send commands to the selected entities.
 func (s *JobService) StartJob(ctx context.Context, req *nodev1.StartJobRequest) (*nodev1.StartJobResponse, error) {
 	if req.GetSpec() == nil {
-		return nil, s.api.status(entity.Errorf(entity.Invalid, "the request has no spec"))
+		return nil, s.api.status(model.Errorf(model.Invalid, "the request has no spec"))
 	}
 	id, err := s.caller(ctx, &req.Spec.Tenant)
 	if err = cmp.Or(err, id.AllowJob(req.GetSpec()), rejectUnknownFields(req, req.GetSpec())); err != nil {
@@ -118,7 +118,7 @@ func (s *JobService) ListJobFailures(ctx context.Context, req *nodev1.ListJobFai
 // RemoveTenant implements JobService. The gRPC server has checked that the caller may delete the tenant.
 func (s *JobService) RemoveTenant(ctx context.Context, req *nodev1.RemoveTenantRequest) (*nodev1.RemoveTenantResponse, error) {
 	if req.GetTenant() == "" {
-		return nil, s.api.status(entity.Errorf(entity.Invalid, "the request names no tenant"))
+		return nil, s.api.status(model.Errorf(model.Invalid, "the request names no tenant"))
 	}
 	id, err := s.caller(ctx, &req.Tenant)
 	if err = cmp.Or(err, rejectUnknownFields(req)); err != nil {

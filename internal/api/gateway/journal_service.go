@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/api/auth"
 	writv1 "writ/proto/writ/v1"
 )
@@ -39,7 +39,7 @@ func (s *CatalogService) GetProjection(ctx context.Context, req *writv1.GetProje
 		return nil, s.api.status(err)
 	}
 	for _, revision := range def.Projections() {
-		if slices.ContainsFunc(revision.Folds, func(f *entity.JournalFold) bool { return s.api.permit(id, auth.Read, f.Kind) != nil }) {
+		if slices.ContainsFunc(revision.Folds, func(f *model.JournalFold) bool { return s.api.permit(id, auth.Read, f.Kind) != nil }) {
 			p.Reason = "the reason is shown only to tokens that may read the kinds of its journals"
 		}
 	}

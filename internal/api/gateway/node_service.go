@@ -6,7 +6,7 @@ import (
 	"errors"
 	"log/slog"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gate"
@@ -163,7 +163,7 @@ func inCluster[Req interface{ GetClusterId() string }, Resp any](ctx context.Con
 
 // check refuses a call that is meant for another cluster, or that names a shard which does not own the
 // entity. Executing such a call could activate one entity on two leaders.
-func (s *NodeService) check(clusterID string, shard uint32, ref entity.Ref) error {
+func (s *NodeService) check(clusterID string, shard uint32, ref model.Ref) error {
 	if err := s.checkCluster(clusterID); err != nil {
 		return err
 	}
@@ -174,7 +174,7 @@ func (s *NodeService) check(clusterID string, shard uint32, ref entity.Ref) erro
 	// The call is also accepted if it names an ancestor or a descendant of the entity's shard, because either
 	// the caller or this node may not know of a split yet.
 	if !shardmap.Owns(shards.Tree(), shard, ref) {
-		return entity.Errorf(entity.NotExecuted, "the caller puts the entity into shard %d, this node into shard %d of %d", shard, shards.Locate(ref), shards.Len())
+		return model.Errorf(model.NotExecuted, "the caller puts the entity into shard %d, this node into shard %d of %d", shard, shards.Locate(ref), shards.Len())
 	}
 	return nil
 }
@@ -187,7 +187,7 @@ func (s *NodeService) checkCluster(id string) error {
 		return route.NotFormed()
 	}
 	if id != own {
-		return entity.Errorf(entity.NotExecuted, "the caller's cluster %q is not this node's cluster", rpc.ShortText(id, 64))
+		return model.Errorf(model.NotExecuted, "the caller's cluster %q is not this node's cluster", rpc.ShortText(id, 64))
 	}
 	return nil
 }

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
@@ -32,14 +32,14 @@ func TestNodeServiceChecks(t *testing.T) {
 	tests := map[string]struct {
 		forward func(*nodev1.ForwardRequest)
 		deliver func(*nodev1.DeliverRequest)
-		want    entity.Reason
+		want    model.Reason
 	}{
 		"good":          {func(*nodev1.ForwardRequest) {}, func(*nodev1.DeliverRequest) {}, ""},
-		"other cluster": {func(r *nodev1.ForwardRequest) { r.ClusterId = "c-2" }, func(r *nodev1.DeliverRequest) { r.ClusterId = "c-2" }, entity.NotExecuted},
-		"no cluster":    {func(r *nodev1.ForwardRequest) { r.ClusterId = "" }, func(r *nodev1.DeliverRequest) { r.ClusterId = "" }, entity.NotExecuted},
-		"other shard":   {func(r *nodev1.ForwardRequest) { r.Shard++ }, func(r *nodev1.DeliverRequest) { r.Shard++ }, entity.NotExecuted},
-		"no tenant":     {func(r *nodev1.ForwardRequest) { r.Tenant = "" }, func(r *nodev1.DeliverRequest) { r.Rows = nil }, entity.Invalid},
-		"no entity":     {func(r *nodev1.ForwardRequest) { r.Call = nil }, func(r *nodev1.DeliverRequest) { r.Rows = []*recordv1.Row{{}} }, entity.Invalid},
+		"other cluster": {func(r *nodev1.ForwardRequest) { r.ClusterId = "c-2" }, func(r *nodev1.DeliverRequest) { r.ClusterId = "c-2" }, model.NotExecuted},
+		"no cluster":    {func(r *nodev1.ForwardRequest) { r.ClusterId = "" }, func(r *nodev1.DeliverRequest) { r.ClusterId = "" }, model.NotExecuted},
+		"other shard":   {func(r *nodev1.ForwardRequest) { r.Shard++ }, func(r *nodev1.DeliverRequest) { r.Shard++ }, model.NotExecuted},
+		"no tenant":     {func(r *nodev1.ForwardRequest) { r.Tenant = "" }, func(r *nodev1.DeliverRequest) { r.Rows = nil }, model.Invalid},
+		"no entity":     {func(r *nodev1.ForwardRequest) { r.Call = nil }, func(r *nodev1.DeliverRequest) { r.Rows = []*recordv1.Row{{}} }, model.Invalid},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -49,7 +49,7 @@ func TestNodeServiceChecks(t *testing.T) {
 			tt.deliver(d)
 			err := reached(func() error { _, err := peers.Forward(ctx(t), "n1", f); return err })
 			err2 := reached(func() error { _, err := deliverTo(ctx(t), peers, "n1", d); return err })
-			if entity.ReasonOf(err) != tt.want || entity.ReasonOf(err2) != tt.want {
+			if model.ReasonOf(err) != tt.want || model.ReasonOf(err2) != tt.want {
 				t.Errorf("got %v and %v, want %s", err, err2, tt.want)
 			}
 			if calls := host.forwards.Load() + host.delivers.Load() - before; tt.want != "" && calls != 0 {
@@ -86,7 +86,7 @@ func TestControl(t *testing.T) {
 	// Promise and Register may come before the cluster has an id; the others not.
 	_, err = peers.ReplicaStatus(ctx(t), "n2", &nodev1.ReplicaStatusRequest{})
 	_, err2 := peers.NoteCrashes(ctx(t), "n2", &nodev1.NoteCrashesRequest{ClusterId: "c-2"})
-	if entity.ReasonOf(err) != entity.NotExecuted || entity.ReasonOf(err2) != entity.NotExecuted {
+	if model.ReasonOf(err) != model.NotExecuted || model.ReasonOf(err2) != model.NotExecuted {
 		t.Errorf("got %v, %v", err, err2)
 	}
 }
@@ -131,7 +131,7 @@ func TestClosedPool(t *testing.T) {
 	must(t, err)
 	must(t, pool.Close())
 	_, err = route.NewPeers(pool).Promise(ctx(t), "n1", &nodev1.PromiseRequest{})
-	if entity.ReasonOf(err) != entity.NotExecuted {
+	if model.ReasonOf(err) != model.NotExecuted {
 		t.Errorf("got %v", err)
 	}
 }

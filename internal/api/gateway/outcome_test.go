@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	writv1 "writ/proto/writ/v1"
 )
@@ -39,27 +39,27 @@ func info(err error) (code codes.Code, reason string, details map[string]string,
 func TestOutcomeTable(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
-		reason  entity.Reason
+		reason  model.Reason
 		code    codes.Code
 		retries bool
 	}{
-		{entity.Invalid, codes.InvalidArgument, false},
-		{entity.TooLarge, codes.InvalidArgument, false},
-		{entity.KeyReused, codes.Aborted, false},
-		{entity.VersionMismatch, codes.Aborted, false},
-		{entity.Cancelled, codes.FailedPrecondition, false},
-		{entity.Unauthenticated, codes.Unauthenticated, false},
-		{entity.Denied, codes.PermissionDenied, false},
-		{entity.HandlerPanic, codes.Internal, false},
-		{entity.NotExecuted, codes.Unavailable, true},
-		{entity.Overloaded, codes.ResourceExhausted, true},
-		{entity.InFlight, codes.Aborted, true},
-		{entity.OutcomeUnknown, codes.Unavailable, true},
-		{entity.Expired, codes.FailedPrecondition, false},
+		{model.Invalid, codes.InvalidArgument, false},
+		{model.TooLarge, codes.InvalidArgument, false},
+		{model.KeyReused, codes.Aborted, false},
+		{model.VersionMismatch, codes.Aborted, false},
+		{model.Cancelled, codes.FailedPrecondition, false},
+		{model.Unauthenticated, codes.Unauthenticated, false},
+		{model.Denied, codes.PermissionDenied, false},
+		{model.HandlerPanic, codes.Internal, false},
+		{model.NotExecuted, codes.Unavailable, true},
+		{model.Overloaded, codes.ResourceExhausted, true},
+		{model.InFlight, codes.Aborted, true},
+		{model.OutcomeUnknown, codes.Unavailable, true},
+		{model.Expired, codes.FailedPrecondition, false},
 	}
 	for _, tt := range tests {
 		t.Run(string(tt.reason), func(t *testing.T) {
-			inner := entity.Errorf(tt.reason, "why %d", 7).With("limit", "9")
+			inner := model.Errorf(tt.reason, "why %d", 7).With("limit", "9")
 			_, client := single(t, fails(fmt.Errorf("wrapped: %w", inner)))
 			_, err := client.Submit(ctx(t), deposit("k"))
 			code, reason, details, retry := info(err)
@@ -73,7 +73,7 @@ func TestOutcomeTable(t *testing.T) {
 				t.Errorf("retry info %s, want some: %v", retry, tt.retries)
 			}
 			// And back, as another node reads it.
-			var back *entity.Error
+			var back *model.Error
 			if !errors.As(rpc.FromStatus(ctx(t), err, true), &back) || back.Reason != tt.reason || back.Message != "why 7" || back.RetryAfter != retry {
 				t.Errorf("back: %+v", back)
 			}
@@ -91,7 +91,7 @@ func TestErrorsWithoutReason(t *testing.T) {
 		"deadline in the queue":    {context.DeadlineExceeded, codes.DeadlineExceeded, ""},
 		"cancelled":                {fmt.Errorf("forward: %w", context.Canceled), codes.Canceled, ""},
 		"a mistake in this node":   {errors.New("secret path /var/lib/writ"), codes.Unavailable, "OUTCOME_UNKNOWN"},
-		"a reason from the future": {entity.Errorf("NEW_WORD", "x"), codes.Unavailable, "OUTCOME_UNKNOWN"},
+		"a reason from the future": {model.Errorf("NEW_WORD", "x"), codes.Unavailable, "OUTCOME_UNKNOWN"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -113,7 +113,7 @@ func TestErrorsWithoutReason(t *testing.T) {
 
 func TestRetryAfterOfTheError(t *testing.T) {
 	t.Parallel()
-	_, client := single(t, fails(entity.Errorf(entity.Overloaded, "busy").Retry(3*time.Second)))
+	_, client := single(t, fails(model.Errorf(model.Overloaded, "busy").Retry(3*time.Second)))
 	_, err := client.Submit(ctx(t), deposit("k"))
 	if _, _, _, retry := info(err); retry != 3*time.Second {
 		t.Errorf("retry info %s", retry)
@@ -138,7 +138,7 @@ func TestLongTexts(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			for kind, host := range map[string]*fakeHost{
-				"error": fails(&entity.Error{Reason: entity.TooLarge, Message: text, Details: details}),
+				"error": fails(&model.Error{Reason: model.TooLarge, Message: text, Details: details}),
 				"rejection": rejects(&spb.Status{Code: int32(codes.OutOfRange), Message: text, Details: []*anypb.Any{
 					packed(&errdetails.ErrorInfo{Reason: strings.Repeat("R", 10_000), Domain: "writ"}),
 					packed(&errdetails.DebugInfo{Detail: strings.Repeat("D", 1<<20)}),

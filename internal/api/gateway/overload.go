@@ -12,8 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"writ/actors/apps/remote"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/problem"
 	"writ/base/rpc"
 	"writ/internal/api/gate"
@@ -31,8 +30,8 @@ const (
 	firstBackoff, maxBackoff, backoffFactor = 200 * time.Millisecond, 5 * time.Second, 3
 )
 
-func refOf(tenant string, e *writv1.EntityRef) entity.Ref {
-	return entity.Ref{Tenant: tenant, Kind: e.GetKind(), ID: e.GetId()}
+func refOf(tenant string, e *writv1.EntityRef) model.Ref {
+	return model.Ref{Tenant: tenant, Kind: e.GetKind(), ID: e.GetId()}
 }
 
 // Pace delays a client's request briefly while the node is saturated, so that other work gets a CPU.
@@ -40,13 +39,13 @@ func (s *EntityService) Pace() { s.gate.Pace() }
 
 // Shed returns OVERLOADED if the gate would refuse a call to the entity now. It lets a caller avoid the cost of
 // decoding that call. key is its idempotency key, if it has one.
-func (s *EntityService) Shed(ref entity.Ref, key string, deadline time.Time) error {
+func (s *EntityService) Shed(ref model.Ref, key string, deadline time.Time) error {
 	return s.gate.Shed(gate.Call{Ref: s.owner(ref), Key: key}, deadline)
 }
 
 // owner returns the name under which a call waits at the gate. Unknown kinds share one, because callers can
 // name any number of them.
-func (s *EntityService) owner(ref entity.Ref) entity.Ref {
+func (s *EntityService) owner(ref model.Ref) model.Ref {
 	if s.validator.registry.Kind(ref.Kind) == nil {
 		ref.Kind = ""
 	}
@@ -59,8 +58,8 @@ func pushBack(ctx context.Context, err error) {
 	if code := status.Code(err); code != codes.ResourceExhausted && code != codes.Unavailable {
 		return
 	}
-	e, ok := errors.AsType[*entity.Error](rpc.FromStatus(ctx, err, true))
-	if !ok || e.Reason != entity.Overloaded && e.Details[entity.WaitsFor] != remote.WaitsForWorker {
+	e, ok := errors.AsType[*model.Error](rpc.FromStatus(ctx, err, true))
+	if !ok || e.Reason != model.Overloaded && e.Details[model.WaitsFor] != model.WaitsForWorker {
 		return
 	}
 	// A pushback replaces the client's backoff. If it did not grow too, the client would run out of attempts

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"writ/actors/entity"
 	"writ/base/metastate"
+	"writ/base/model"
 	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -30,7 +30,7 @@ func TestPushback(t *testing.T) {
 		"the longest backoff": {time.Millisecond, "999999999999", 4000, 6000},
 		"beyond the deadline": {time.Hour, "x", -1, -1},
 	} {
-		_, client := single(t, fails(entity.Errorf(entity.Overloaded, "busy").Retry(tt.hint)))
+		_, client := single(t, fails(model.Errorf(model.Overloaded, "busy").Retry(tt.hint)))
 		var trailer metadata.MD
 		_, err := client.Submit(metadata.AppendToOutgoingContext(ctx(t), "grpc-previous-rpc-attempts", tt.attempts), deposit("k"), grpc.Trailer(&trailer))
 		if ms, _ := strconv.Atoi(append(trailer.Get("grpc-retry-pushback-ms"), "")[0]); ms < tt.least || ms > tt.most {
@@ -47,7 +47,7 @@ func TestForwardingRetriesHaveABudget(t *testing.T) {
 		serves := time.Now().Add(route.DefaultLeaderWait - time.Millisecond)
 		host := &counted{Executor: &fakeHost{forward: func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 			if time.Now().Before(serves) {
-				return nil, entity.Errorf(entity.NotExecuted, "not yet")
+				return nil, model.Errorf(model.NotExecuted, "not yet")
 			}
 			return submitted(nil), nil
 		}}}
@@ -72,7 +72,7 @@ func TestForwardingRetriesHaveABudget(t *testing.T) {
 
 func TestRestoredClusterLetsGRPCRetryARefusal(t *testing.T) {
 	t.Parallel()
-	host := &counted{Executor: fails(entity.Errorf(entity.Overloaded, "busy"))}
+	host := &counted{Executor: fails(model.Errorf(model.Overloaded, "busy"))}
 	c := start(t, setup{hosts: map[string]route.Executor{"n1": host}, leader: "n1", position: func() metastate.Position { return metastate.Position{Epoch: 1} }})
 	address, _ := c.table.Address("n1")
 	conn := dial(t, address, grpc.WithDefaultServiceConfig(`{"methodConfig": [{"name": [{}], "retryPolicy": {"maxAttempts": 2,

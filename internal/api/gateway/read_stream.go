@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -39,7 +39,7 @@ func (c readCalls) answer(ctx context.Context, req *writv1.ReadStreamRequest) (p
 		return nil, err
 	}
 	if req.GetRead() == nil {
-		return nil, entity.Errorf(entity.Invalid, "the message holds no read: set its field \"read\"")
+		return nil, model.Errorf(model.Invalid, "the message holds no read: set its field \"read\"")
 	}
 	// Each read is authorized, so a removed token stops working on open streams.
 	var answer *writv1.ReadResponse

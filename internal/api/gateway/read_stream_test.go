@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"writ/actors/client"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/auth"
 	accountv1 "writ/proto/writ/account/v1"
@@ -30,7 +30,7 @@ func (w *sharedWorld) answerRead(c context.Context, req *nodev1.ForwardRequest) 
 		<-c.Done()
 		return nil, c.Err()
 	case "refuse":
-		return nil, entity.Errorf(entity.Invalid, "no")
+		return nil, model.Errorf(model.Invalid, "no")
 	case "tenant":
 		state = packed(&accountv1.Balance{Currency: req.GetTenant()})
 	case "large":

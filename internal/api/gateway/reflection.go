@@ -11,14 +11,13 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/rpc"
 )
 
 // registerReflection registers both versions of gRPC server reflection. Tools use it to find the message types
 // of all kinds, which they need in order to build a command.
-func registerReflection(server *grpc.Server, registry *entity.Registry) {
+func registerReflection(server *grpc.Server, registry *model.Registry) {
 	r := reflector{server: server, registry: registry}
 	grpc_reflection_v1.RegisterServerReflectionServer(server, r)
 	grpc_reflection_v1alpha.RegisterServerReflectionServer(server, reflection.NewServer(r.options())) // older tools use it
@@ -27,7 +26,7 @@ func registerReflection(server *grpc.Server, registry *entity.Registry) {
 // reflector describes messages as one kind defines them. Without a kind, each name has one definition for all apps.
 type reflector struct {
 	server   *grpc.Server
-	registry *entity.Registry
+	registry *model.Registry
 	kind     string
 }
 
@@ -40,7 +39,7 @@ func (r reflector) ServerReflectionInfo(stream grpc_reflection_v1.ServerReflecti
 	if named := metadata.ValueFromIncomingContext(stream.Context(), rpc.KindHeader); len(named) > 0 {
 		r.kind, _ = url.PathUnescape(named[0]) // a malformed name is an unknown kind
 		// A node that has not seen the kind's deploy would answer with another app's definition.
-		if _, err := r.registry.Find(r.kind); entity.ReasonOf(err) == entity.NotExecuted {
+		if _, err := r.registry.Find(r.kind); model.ReasonOf(err) == model.NotExecuted {
 			return rpc.ToStatus(err)
 		}
 	}
@@ -49,7 +48,7 @@ func (r reflector) ServerReflectionInfo(stream grpc_reflection_v1.ServerReflecti
 
 // FindDescriptorByName implements protodesc.Resolver.
 func (r reflector) FindDescriptorByName(name protoreflect.FullName) (protoreflect.Descriptor, error) {
-	if t, err := entityext.Of(r.registry).Types(r.kind).FindMessageByName(name); err == nil {
+	if t, err := r.registry.Types(r.kind).FindMessageByName(name); err == nil {
 		return t.Descriptor(), nil
 	}
 	return protoregistry.GlobalFiles.FindDescriptorByName(name)
@@ -57,8 +56,8 @@ func (r reflector) FindDescriptorByName(name protoreflect.FullName) (protoreflec
 
 // FindFileByPath implements protodesc.Resolver.
 func (r reflector) FindFileByPath(path string) (protoreflect.FileDescriptor, error) {
-	kinds := entityext.Of(r.registry).Load()
-	for _, messages := range []entityext.Messages{kinds.KindMessages[r.kind], kinds.Messages} {
+	kinds := r.registry.Load()
+	for _, messages := range []model.Messages{kinds.KindMessages[r.kind], kinds.Messages} {
 		for _, t := range messages {
 			if file := t.Descriptor().ParentFile(); file.Path() == path {
 				return file, nil

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	"writ/actors/client"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/api/route"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
@@ -25,7 +25,7 @@ func TestRefusedClientKeepsItsStreamToTheLeader(t *testing.T) {
 		}
 		select {
 		case inRow <- struct{}{}:
-			return nil, entity.Errorf(entity.Overloaded, "busy").Retry(time.Millisecond)
+			return nil, model.Errorf(model.Overloaded, "busy").Retry(time.Millisecond)
 		default:
 			return submitted(&writv1.SubmitResponse{}), nil
 		}

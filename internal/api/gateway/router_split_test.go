@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/shardmap"
@@ -24,7 +24,7 @@ func TestCallFollowsASplit(t *testing.T) {
 			atParent.Add(1)
 			return nil, shardmap.ErrSealed(req.GetShard())
 		case atChild.Add(1) <= unborn:
-			return nil, entity.Errorf(entity.NotExecuted, "no replica")
+			return nil, model.Errorf(model.NotExecuted, "no replica")
 		}
 		return answer(c, req)
 	}

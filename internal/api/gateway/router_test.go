@@ -13,7 +13,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/route"
@@ -38,8 +38,8 @@ func (h *counted) DeliverBatch(c context.Context, req *nodev1.DeliverBatchReques
 	return h.Executor.DeliverBatch(c, req, answered)
 }
 
-func pointsTo(leader string) *entity.Error {
-	return entity.Errorf(entity.NotExecuted, "not the leader").With("leader", leader).With("term", "5")
+func pointsTo(leader string) *model.Error {
+	return model.Errorf(model.NotExecuted, "not the leader").With("leader", leader).With("term", "5")
 }
 
 func batch() *nodev1.DeliverRequest {
@@ -114,10 +114,10 @@ func TestLeaderChangeMidway(t *testing.T) {
 			c.table.lead("n3", 2)
 			c.routers["n1"].Wake()
 		})
-		return nil, entity.Errorf(entity.NotExecuted, "leadership was lost")
+		return nil, model.Errorf(model.NotExecuted, "leadership was lost")
 	}}
 	c = start(t, setup{
-		hosts:  map[string]route.Executor{"n1": fails(entity.Errorf(entity.NotExecuted, "not me")), "n2": n2, "n3": echoes(3)},
+		hosts:  map[string]route.Executor{"n1": fails(model.Errorf(model.NotExecuted, "not me")), "n2": n2, "n3": echoes(3)},
 		leader: "n2", wait: ended, grace: ended,
 	})
 	resp, err := c.client("n1").Submit(ctx(t), deposit("k"))
@@ -219,7 +219,7 @@ func TestLinkLostAfterSending(t *testing.T) {
 // TestNoLeader: the replicas are asked, the local one first; one may know more.
 func TestNoLeader(t *testing.T) {
 	t.Parallel()
-	n1 := &counted{Executor: fails(entity.Errorf(entity.NotExecuted, "no leader"))}
+	n1 := &counted{Executor: fails(model.Errorf(model.NotExecuted, "no leader"))}
 	n2 := &counted{Executor: fails(pointsTo("n3"))}
 	c := start(t, setup{hosts: map[string]route.Executor{"n1": n1, "n2": n2, "n3": echoes(3)}})
 	c.table.hold("n2", "n1")
@@ -261,7 +261,7 @@ func TestFlappingLeaders(t *testing.T) {
 	n1.Executor = &fakeHost{forward: func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 		c.table.lead("n1", uint64(n1.forwards.Load())+1)
 		c.routers["n1"].Wake()
-		return nil, entity.Errorf(entity.NotExecuted, "leadership was lost")
+		return nil, model.Errorf(model.NotExecuted, "leadership was lost")
 	}}
 	c = start(t, setup{hosts: map[string]route.Executor{"n1": n1}, leader: "n1", wait: ended})
 	_, err := c.client("n1").Submit(ctx(t), deposit("k"))
@@ -272,8 +272,8 @@ func TestFlappingLeaders(t *testing.T) {
 
 func TestOnlyNotExecutedIsRepeated(t *testing.T) {
 	t.Parallel()
-	for _, reason := range []entity.Reason{entity.OutcomeUnknown, entity.Overloaded, entity.HandlerPanic, entity.Invalid, entity.InFlight} {
-		n1 := &counted{Executor: fails(entity.Errorf(reason, "x").With("leader", "n2"))}
+	for _, reason := range []model.Reason{model.OutcomeUnknown, model.Overloaded, model.HandlerPanic, model.Invalid, model.InFlight} {
+		n1 := &counted{Executor: fails(model.Errorf(reason, "x").With("leader", "n2"))}
 		n2 := &counted{Executor: echoes(2)}
 		c := start(t, setup{hosts: map[string]route.Executor{"n1": n1, "n2": n2}, leader: "n1"})
 		_, err := c.client("n1").Submit(ctx(t), deposit("k"))
@@ -286,11 +286,11 @@ func TestOnlyNotExecutedIsRepeated(t *testing.T) {
 // TestCallerGivesUp: waiting for a leader ends with the caller.
 func TestCallerGivesUp(t *testing.T) {
 	t.Parallel()
-	c := start(t, setup{hosts: map[string]route.Executor{"n1": fails(entity.Errorf(entity.NotExecuted, "no leader"))}, leader: "n1", wait: time.Hour})
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": fails(model.Errorf(model.NotExecuted, "no leader"))}, leader: "n1", wait: time.Hour})
 	gone, cancel := context.WithCancel(ctx(t))
 	cancel()
 	_, err := c.routers["n1"].Route(gone, &nodev1.ForwardRequest{Tenant: "default", Call: &nodev1.ForwardRequest_Submit{Submit: deposit("k")}})
-	if entity.ReasonOf(err) != entity.NotExecuted {
+	if model.ReasonOf(err) != model.NotExecuted {
 		t.Errorf("got %v", err)
 	}
 }
@@ -340,7 +340,7 @@ func TestLeaderThatIsNotReady(t *testing.T) {
 	n2 := &counted{}
 	n2.Executor = &fakeHost{forward: func(c context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 		if n2.forwards.Load() < 3 {
-			return nil, entity.Errorf(entity.NotExecuted, "the term is not open yet")
+			return nil, model.Errorf(model.NotExecuted, "the term is not open yet")
 		}
 		return echoes(2).Execute(c, req)
 	}}
@@ -373,7 +373,7 @@ func TestPausesBeginAnew(t *testing.T) {
 			case 8:
 				return echoes(1).Execute(c, req)
 			}
-			return nil, entity.Errorf(entity.NotExecuted, "the term is not open yet")
+			return nil, model.Errorf(model.NotExecuted, "the term is not open yet")
 		}}
 		router, err = route.NewRouter(route.RouterConfig{
 			Node: "n1", ClusterID: func() string { return clusterID }, Executor: host, Table: table, Peers: route.NewPeers(pool),
@@ -402,7 +402,7 @@ func TestLeaderThatDistrustsTheNodeIsNoFinalError(t *testing.T) {
 	for what, err := range map[string]error{
 		"command": rpc.FromStatus(ctx(t), command, true), "read": rpc.FromStatus(ctx(t), read, true), "events": events, "search": search,
 	} {
-		if entity.ReasonOf(err) != entity.NotExecuted {
+		if model.ReasonOf(err) != model.NotExecuted {
 			t.Errorf("%s: %v, want NOT_EXECUTED", what, err)
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/syncutil"
 	writv1 "writ/proto/writ/v1"
 )
@@ -40,7 +40,7 @@ type routeNotifier struct {
 }
 
 func (t *routeNotifier) failed(err error) {
-	if reason := entity.ReasonOf(err); reason == entity.NotExecuted || reason == entity.Overloaded || reason == entity.OutcomeUnknown {
+	if reason := model.ReasonOf(err); reason == model.NotExecuted || reason == model.Overloaded || reason == model.OutcomeUnknown {
 		t.repeat.Store(true)
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -43,8 +43,8 @@ func TestRoutesAreToldWhenTheyChange(t *testing.T) {
 			want int
 		}{
 			{"a wake-up without a change", func() { source.set("n1") }, 0},
-			{"an invalid command", func() { notifier.failed(entity.Errorf(entity.Invalid, "no")) }, 0},
-			{"a failed attempt", func() { notifier.failed(entity.Errorf(entity.NotExecuted, "no")) }, 1},
+			{"an invalid command", func() { notifier.failed(model.Errorf(model.Invalid, "no")) }, 0},
+			{"a failed attempt", func() { notifier.failed(model.Errorf(model.NotExecuted, "no")) }, 1},
 			{"a new leader", func() { source.set("n2") }, 1},
 		} {
 			step.do()

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/client"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/api/auth"
 	"writ/internal/api/route"
 	accountv1 "writ/proto/writ/account/v1"
@@ -72,7 +72,7 @@ func (w *sharedWorld) forward(c context.Context, req *nodev1.ForwardRequest) (*n
 	case "reject":
 		return submitted(&writv1.SubmitResponse{Replayed: true, Rejection: stored(codes.OutOfRange, "LIMIT", "no")}), nil
 	case "reuse":
-		return nil, entity.Errorf(entity.KeyReused, "no")
+		return nil, model.Errorf(model.KeyReused, "no")
 	case "large":
 		return submitted(&writv1.SubmitResponse{Reply: &anypb.Any{Value: make([]byte, 1<<20)}}), nil
 	}

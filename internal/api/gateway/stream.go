@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/gate"
 	writv1 "writ/proto/writ/v1"
@@ -100,7 +100,7 @@ func serveStream[Req streamRequest](wire grpc.ServerStream, calls streamCalls[Re
 		case err != nil:
 			return err
 		case in.err != nil:
-			s.refuse(entity.Errorf(entity.Invalid, "the request does not decode: %s", plain(in.err)), in.tag)
+			s.refuse(model.Errorf(model.Invalid, "the request does not decode: %s", plain(in.err)), in.tag)
 		case req.GetControl().GetHello() && first && limits.ConnectionStreams >= calls.minStreams():
 			// This stream carries the commands of many callers, in place of unary calls. Allow it as many
 			// concurrent commands as a connection may have concurrent calls.

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	writv1 "writ/proto/writ/v1"
 )
@@ -27,7 +27,7 @@ func (s *EntityService) SubmitStream(stream grpc.BidiStreamingServer[writv1.Subm
 	}
 	for _, name := range []string{rpc.KeyHeader, rpc.KeyBytesHeader} {
 		if len(metadata.ValueFromIncomingContext(ctx, name)) > 0 {
-			return s.status(entity.Errorf(entity.Invalid,
+			return s.status(model.Errorf(model.Invalid,
 				"a stream carries many commands: set idempotency_key in each of them instead of the metadata %s", name))
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
@@ -28,7 +28,7 @@ func TestStreamAnswersAll(t *testing.T) {
 		case 1:
 			return submitted(&writv1.SubmitResponse{Version: tag, Replayed: true, Rejection: stored(codes.OutOfRange, "LIMIT", "no")}), nil
 		case 2:
-			return nil, entity.Errorf(entity.NotExecuted, "no leader")
+			return nil, model.Errorf(model.NotExecuted, "no leader")
 		default:
 			return submitted(&writv1.SubmitResponse{Version: tag}), nil
 		}

@@ -9,9 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/actors/apps/remote"
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/problem"
 	writv1 "writ/proto/writ/v1"
 )
@@ -28,7 +26,7 @@ const (
 // unserved tracks the valid calls that got no outcome, by kind. Whatever the cause, such calls then appear in
 // the list of problems. It is safe for concurrent use.
 type unserved struct {
-	registry *entity.Registry
+	registry *model.Registry
 	mu       sync.Mutex
 	byKind   map[string]*unservedRun
 	pending  atomic.Uint64 // the calls that have ended while their reply was pending
@@ -38,8 +36,8 @@ type unserved struct {
 type unservedRun struct {
 	first, last time.Time
 	calls       uint64
-	unanswered  uint64        // the calls that timed out, or whose outcome is unknown
-	refusal     *entity.Error // the error of the last other call, or nil
+	unanswered  uint64       // the calls that timed out, or whose outcome is unknown
+	refusal     *model.Error // the error of the last other call, or nil
 }
 
 // noteCommand is like note, but leaves out a normal wait for a deferred reply.
@@ -47,9 +45,9 @@ func (u *unserved) noteCommand(ctx context.Context, kind, command string, began 
 	if err == nil {
 		return
 	}
-	e, typed := errors.AsType[*entity.Error](err)
+	e, typed := errors.AsType[*model.Error](err)
 	switch {
-	case typed && e.Reason == entity.OutcomeUnknown && e.Details[entity.PendingUntil] != "" && e.Details["limit"] == "":
+	case typed && e.Reason == model.OutcomeUnknown && e.Details[model.PendingUntil] != "" && e.Details["limit"] == "":
 		u.pending.Add(1)
 	case errors.Is(ctx.Err(), context.Canceled) && u.isSaga(kind, command):
 		// A caller that hangs up does not learn that the reply is pending, and a saga may well outlast its patience.
@@ -60,7 +58,7 @@ func (u *unserved) noteCommand(ctx context.Context, kind, command string, began 
 
 func (u *unserved) isSaga(kind, command string) bool {
 	def := u.registry.Kind(kind)
-	return def != nil && def.Command(command) != nil && entityext.Of(def.Command(command)).Saga != nil
+	return def != nil && def.Command(command) != nil && def.Command(command).Saga != nil
 }
 
 // EndedWhilePending counts the calls that have ended without an outcome because their reply was still pending.
@@ -82,7 +80,7 @@ func (u *unserved) note(kind string, began time.Time, err error) {
 		u.byKind[kind] = run
 	}
 	run.last, run.calls = time.Now(), run.calls+1
-	if e, ok := errors.AsType[*entity.Error](err); ok && e.Reason != entity.OutcomeUnknown {
+	if e, ok := errors.AsType[*model.Error](err); ok && e.Reason != model.OutcomeUnknown {
 		run.refusal = e
 	} else {
 		run.unanswered++
@@ -103,18 +101,18 @@ func (r *unservedRun) causes() (text string) {
 // clusterAtFault reports whether a call failed for a reason other than its content, its handler's decision or
 // an impatient caller.
 func clusterAtFault(err error, took time.Duration) bool {
-	e, typed := errors.AsType[*entity.Error](err)
+	e, typed := errors.AsType[*model.Error](err)
 	switch {
 	case !typed:
 		return took >= longCall && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled))
 	case strings.HasSuffix(e.Details["limit"], ".Delay"): // whatever is overloaded lists itself
 		return false
-	case e.Reason == entity.NotYet:
-		return e.Details["waits_for"] == remote.WaitsForWorker
-	case e.Reason == entity.OutcomeUnknown:
+	case e.Reason == model.NotYet:
+		return e.Details["waits_for"] == model.WaitsForWorker
+	case e.Reason == model.OutcomeUnknown:
 		return took >= longCall
 	}
-	return e.Reason == entity.Overloaded || e.Reason == entity.NotExecuted
+	return e.Reason == model.Overloaded || e.Reason == model.NotExecuted
 }
 
 // Problems lists the kinds for which this node has kept failing to serve valid commands or reads.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"writ/actors/account"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
@@ -26,7 +26,7 @@ func (silentLeader) Route(ctx context.Context, _ *nodev1.ForwardRequest) (*nodev
 
 func TestAReadThatWaitsForAVersionIsNoProblem(t *testing.T) {
 	t.Parallel()
-	registry, err := entity.NewRegistry(account.Kinds()...)
+	registry, err := model.NewRegistry(account.Kinds()...)
 	must(t, err)
 	for minVersion, problems := range map[uint64]int{0: 1, 7: 0} {
 		synctest.Test(t, func(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -30,11 +30,11 @@ func execute(ctx context.Context, call *nodev1.ForwardRequest, noWait string,
 	own, submit := shallowCopy(call), shallowCopy(call.GetSubmit())
 	submit.NoWait, own.Call = true, &nodev1.ForwardRequest_Submit{Submit: submit}
 	resp, err := send(ctx, own)
-	pending, ok := errors.AsType[*entity.Error](err)
-	if !ok || pending.Reason != entity.InFlight {
+	pending, ok := errors.AsType[*model.Error](err)
+	if !ok || pending.Reason != model.InFlight {
 		return resp, err
 	}
-	unknown := entity.Errorf(entity.OutcomeUnknown,
+	unknown := model.Errorf(model.OutcomeUnknown,
 		"the command is in progress, and too many calls are open under limit %s to wait for it: retry later with the same key", noWait)
 	unknown.Details = maps.Clone(pending.Details)
 	return nil, unknown.With("limit", noWait).Retry(retryWithoutWait)

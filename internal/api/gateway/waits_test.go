@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/base/testutil"
 	"writ/internal/api/auth"
@@ -25,7 +25,7 @@ func deferring(waiting chan<- error) *fakeHost {
 		case submit.GetIdempotencyKey() == "approve":
 			return submitted(&writv1.SubmitResponse{Version: 1}), nil
 		case submit.GetNoWait():
-			return nil, entity.Errorf(entity.InFlight, "pending").With(entity.PendingUntil, "tomorrow")
+			return nil, model.Errorf(model.InFlight, "pending").With(model.PendingUntil, "tomorrow")
 		}
 		waiting <- nil
 		<-ctx.Done()
@@ -99,7 +99,7 @@ func TestWaitingCallersLeaveSpaceForTheirCompletion(t *testing.T) {
 					continue
 				}
 				_, reason, details, retry := info(err)
-				unknown := reason == string(entity.OutcomeUnknown) && details[entity.PendingUntil] != ""
+				unknown := reason == string(model.OutcomeUnknown) && details[model.PendingUntil] != ""
 				if details["limit"] != tt.limit || retry <= 0 || unknown != (tt.call == "") {
 					t.Fatalf("caller %d: %v, with the details %v", i, err, details)
 				}

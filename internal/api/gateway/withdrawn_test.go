@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/dynamicpb"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
@@ -64,7 +64,7 @@ func TestNoAnswerAfterTheTokenIsGone(t *testing.T) {
 				must(t, creds.Use([]byte(fullToken)))
 				err := firstAnswer(t, conn, m)
 				permission, _ := auth.PermissionOf(pathOf(m))
-				unknown := entity.ReasonOf(rpc.FromStatus(t.Context(), err, true)) == entity.OutcomeUnknown
+				unknown := model.ReasonOf(rpc.FromStatus(t.Context(), err, true)) == model.OutcomeUnknown
 				switch {
 				case tt.answered != (err == nil), err != nil && !strings.Contains(err.Error(), "token") && !strings.Contains(err.Error(), "operators"):
 					t.Errorf("%s: %v", m.FullName(), err)

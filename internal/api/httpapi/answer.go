@@ -13,8 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/apps/stored"
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/rpc"
 	writv1 "writ/proto/writ/v1"
 )
@@ -62,7 +61,7 @@ func (a *API) outcomeOf(kind string, as encoding, res *writv1.SubmitResponse) ou
 	}
 	if r := rpc.RejectionOf(res); r != nil {
 		o.Executed, o.Rejected, o.Reason, o.Detail, o.Metadata = "no", true, r.Reason, r.Message, r.Details()
-		if entity.Unfinished(r.Reason) {
+		if model.Unfinished(r.Reason) {
 			o.Executed = "unknown"
 		}
 	}
@@ -76,7 +75,7 @@ func (a *API) messageJSON(kind string, packed *anypb.Any) any {
 		return nil
 	}
 	// Use the history only for a removed message. A client of the current version expects no removed fields.
-	current := entityext.Of(a.cfg.Registry).Types(kind)
+	current := a.cfg.Registry.Types(kind)
 	candidates := []stored.Types{{Types: current}, stored.TypesOf(a.cfg.Registry, kind)}
 	if name := packed.MessageName(); current.Own(name) == nil && name.Parent() != "google.protobuf" {
 		candidates = candidates[1:]
@@ -92,51 +91,51 @@ func (a *API) messageJSON(kind string, packed *anypb.Any) any {
 // rejectionStatus returns the HTTP status for a handler's rejection. The default is 402, which payment APIs
 // use for a valid request that failed. It never returns 409 or 422, because those report problems with the
 // idempotency key, and clients retry after 409.
-func rejectionStatus(r *entity.Rejection) int {
-	if entity.Unfinished(r.Reason) { // not a rejection: the command may have taken effect
+func rejectionStatus(r *model.Rejection) int {
+	if model.Unfinished(r.Reason) { // not a rejection: the command may have taken effect
 		return http.StatusGone
 	}
 	switch r.Code {
-	case entity.NotFound:
+	case model.NotFound:
 		return http.StatusNotFound
-	case entity.PermissionDenied:
+	case model.PermissionDenied:
 		return http.StatusForbidden
-	case entity.AlreadyExists, entity.FailedPrecondition, entity.OutOfRange:
+	case model.AlreadyExists, model.FailedPrecondition, model.OutOfRange:
 	}
 	return http.StatusPaymentRequired
 }
 
 // statusOf maps an error's reason to an HTTP status, and to the value of the response's field "executed",
 // which tells the client whether its command was executed.
-func statusOf(reason entity.Reason) (status int, executed string) {
+func statusOf(reason model.Reason) (status int, executed string) {
 	switch reason {
-	case entity.Invalid:
+	case model.Invalid:
 		return http.StatusBadRequest, "no"
-	case entity.Unauthenticated:
+	case model.Unauthenticated:
 		return http.StatusUnauthorized, "no"
-	case entity.Denied:
+	case model.Denied:
 		return http.StatusForbidden, "no"
-	case entity.InFlight:
+	case model.InFlight:
 		return http.StatusConflict, "unknown"
-	case entity.NotYet: // not 503, which would make a proxy take the node out of service
+	case model.NotYet: // not 503, which would make a proxy take the node out of service
 		return http.StatusConflict, "no"
-	case entity.Cancelled:
+	case model.Cancelled:
 		return http.StatusGone, "no"
-	case entity.Expired:
+	case model.Expired:
 		return http.StatusGone, "unknown"
-	case entity.VersionMismatch:
+	case model.VersionMismatch:
 		return http.StatusPreconditionFailed, "no"
-	case entity.TooLarge:
+	case model.TooLarge:
 		return http.StatusRequestEntityTooLarge, "no"
-	case entity.KeyReused:
+	case model.KeyReused:
 		return http.StatusUnprocessableEntity, "no"
-	case entity.Overloaded:
+	case model.Overloaded:
 		return http.StatusTooManyRequests, "no"
-	case entity.HandlerPanic:
+	case model.HandlerPanic:
 		return http.StatusInternalServerError, "no"
-	case entity.NotExecuted:
+	case model.NotExecuted:
 		return http.StatusServiceUnavailable, "no"
-	case entity.OutcomeUnknown:
+	case model.OutcomeUnknown:
 	}
 	return http.StatusGatewayTimeout, "unknown"
 }
@@ -150,7 +149,7 @@ type statusError struct {
 func (e *statusError) Unwrap() error { return e.error }
 
 func invalid(status int, format string, args ...any) error {
-	return &statusError{status, entity.Errorf(entity.Invalid, format, args...)}
+	return &statusError{status, model.Errorf(model.Invalid, format, args...)}
 }
 
 // unansweredError wraps the error of a request that looks up or cancels an earlier command. The response must
@@ -170,10 +169,10 @@ func refusalOf(r *http.Request, err error) error {
 
 // problemOf returns an error as a gRPC client would see it. It converts the error to a gRPC status and back,
 // which truncates long texts and adds the default retry delay.
-func problemOf(err error) *entity.Error {
-	e, ok := errors.AsType[*entity.Error](rpc.FromStatus(context.Background(), rpc.ToStatus(err), true))
-	if !ok || entity.ReasonOf(err) == "" {
-		return entity.Errorf(entity.OutcomeUnknown, "the call ended before its outcome was known: retry with the same key")
+func problemOf(err error) *model.Error {
+	e, ok := errors.AsType[*model.Error](rpc.FromStatus(context.Background(), rpc.ToStatus(err), true))
+	if !ok || model.ReasonOf(err) == "" {
+		return model.Errorf(model.OutcomeUnknown, "the call ended before its outcome was known: retry with the same key")
 	}
 	return e
 }

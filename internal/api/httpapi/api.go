@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"writ/actors/apps/remote"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/base/syncutil"
 	"writ/base/workerproto"
@@ -40,7 +40,7 @@ const (
 type Config struct {
 	Service  *gateway.EntityService
 	Catalog  *gateway.CatalogService
-	Registry *entity.Registry
+	Registry *model.Registry
 	Limits   rpc.Limits
 	Browsers Browsers
 	// Console serves / and /console/; it may be nil.
@@ -171,7 +171,7 @@ func (a *API) IsFromOperator(r *http.Request) bool {
 
 // fail answers with an error.
 func (a *API) fail(w http.ResponseWriter, r *http.Request, err error) {
-	if entity.ReasonOf(err) == entity.Unauthenticated {
+	if model.ReasonOf(err) == model.Unauthenticated {
 		w.Header().Set("Connection", "close")
 	}
 	a.cfg.Service.NoteRefusal(r.Context(), cmp.Or(CallName(r), r.Pattern, "other"), err)
@@ -208,7 +208,7 @@ func (a *API) enter() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.stopping {
-		return entity.Errorf(entity.NotExecuted, "the node is stopping: retry with the same key, at another node").Retry(time.Second)
+		return model.Errorf(model.NotExecuted, "the node is stopping: retry with the same key, at another node").Retry(time.Second)
 	}
 	a.calls.Add(1)
 	return nil

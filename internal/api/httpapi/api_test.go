@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"writ/actors/account"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
@@ -24,24 +24,24 @@ type leader map[string]error
 
 func (l leader) Route(_ context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	if req.GetSubmit() == nil {
-		return nil, entity.Errorf(entity.NotExecuted, "no leader")
+		return nil, model.Errorf(model.NotExecuted, "no leader")
 	}
 	if req.GetSubmit().GetNoWait() {
-		return nil, entity.Errorf(entity.InFlight, "not yet")
+		return nil, model.Errorf(model.InFlight, "not yet")
 	}
 	return nil, l[req.GetSubmit().GetEntity().GetId()]
 }
 
 func TestUnknownIsSaidToBeUnknown(t *testing.T) {
 	t.Parallel()
-	registry, err := entity.NewRegistry(account.Kinds()...)
+	registry, err := model.NewRegistry(account.Kinds()...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	service, err := gateway.NewEntityService(gateway.EntityConfig{
 		Registry: registry, Credentials: auth.OpenCredentials(), Limits: rpc.DefaultLimits(), Logger: slog.New(slog.DiscardHandler),
 		Forwarder: leader{
-			"o|l/d": entity.Errorf(entity.Expired, "forgotten"), "lost": entity.Errorf(entity.OutcomeUnknown, "lost"),
+			"o|l/d": model.Errorf(model.Expired, "forgotten"), "lost": model.Errorf(model.OutcomeUnknown, "lost"),
 			"late": context.DeadlineExceeded, "bug": errors.New("internals"),
 		},
 	})

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 // Browsers says which web pages may call the API. The check is needed even on a trusted network, because any
@@ -72,7 +72,7 @@ func (b Browsers) admit(w http.ResponseWriter, r *http.Request) error {
 		return nil
 	}
 	if !slices.ContainsFunc(b.Origins, func(o string) bool { return o == "*" || normalOrigin(o) == origin }) {
-		return entity.Errorf(entity.Denied, "pages from %.255q may not call this node: add that origin to --http-origins", origin)
+		return model.Errorf(model.Denied, "pages from %.255q may not call this node: add that origin to --http-origins", origin)
 	}
 	h.Set("Access-Control-Allow-Origin", origin)
 	h.Set("Access-Control-Expose-Headers", replayedHeader+", Retry-After, "+entityHeader+", "+echoedKeyHeader+", "+tenantHeader)
@@ -88,7 +88,7 @@ func (b Browsers) admitHost(r *http.Request) error {
 	// Refuse an unknown host name, to prevent DNS rebinding. In that attack, a site points its own name at
 	// this node, so the browser sees no cross-origin request. Only the Host header reveals the attack.
 	if host := normalHost(r.Host); !b.Tokens && !b.knows(host) {
-		return entity.Errorf(entity.Denied, "the node has no tokens and does not know the name %.255q: call it by its IP address, or add the name to --http-hosts", host)
+		return model.Errorf(model.Denied, "the node has no tokens and does not know the name %.255q: call it by its IP address, or add the name to --http-hosts", host)
 	}
 	return nil
 }

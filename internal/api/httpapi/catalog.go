@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/apps/stored"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	writv1 "writ/proto/writ/v1"
 )
@@ -177,7 +177,7 @@ func found(w http.ResponseWriter, r *http.Request, err error, answer any) error 
 	case err == nil:
 		write(w, http.StatusOK, answer)
 	case r.Context().Err() != nil:
-		return entity.Errorf(entity.NotExecuted, "no answer came within %v: retry, or ask for less", callTimeout)
+		return model.Errorf(model.NotExecuted, "no answer came within %v: retry, or ask for less", callTimeout)
 	}
 	return rpc.FromStatus(r.Context(), err, true)
 }

@@ -5,7 +5,7 @@ import (
 	"strconv"
 
 	"writ/actors/apps/stored"
-	"writ/actors/entity"
+	"writ/base/model"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -30,13 +30,13 @@ func (a *API) projection(w http.ResponseWriter, r *http.Request, s search) error
 
 // offered reports whether the route applies to a kind. The journal route needs a kind with a journal, and the
 // projection route needs a read model.
-func (rt kindRoute) offered(def *entity.Definition) bool {
+func (rt kindRoute) offered(def *model.Definition) bool {
 	return (rt.name != "journal" || len(def.Journals()) > 0) && (rt.name != "projection" || len(def.Projections()) > 0)
 }
 
 // content returns the schema of the data that a route returns for a kind. For the journal route, that data is
 // the events of the kind's journals. For any other route, it is the kind's state.
-func (s schemas) content(def *entity.Definition, rt kindRoute) object {
+func (s schemas) content(def *model.Definition, rt kindRoute) object {
 	if rt.name != "journal" {
 		return s.message(def.NewState().ProtoReflect().Descriptor())
 	}

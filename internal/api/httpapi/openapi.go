@@ -8,10 +8,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/actors/apps/schema"
-	"writ/actors/entity"
 	"writ/base/commandjson"
-	"writ/base/entityext"
 	"writ/base/fieldtype"
+	"writ/base/model"
 )
 
 // describe builds the OpenAPI description of the node's kinds.
@@ -25,14 +24,14 @@ func (a *API) describe() object {
 		if def == nil { // a deploy has just removed it
 			continue
 		}
-		all.app = entityext.Of(def).App
+		all.app = def.App
 		for _, rt := range kindRoutes() {
 			if rt.offered(def) {
 				paths["/v1/"+kind+rt.suffix] = object{"get": all.kindOperation(def, rt)}
 			}
 		}
 		for _, rt := range routes() {
-			add := func(name string, h *entity.Handler) {
+			add := func(name string, h *model.Handler) {
 				paths["/v1/"+kind+"/{id}"+strings.Replace(rt.path, "*", name, 1)] = object{strings.ToLower(rt.method): all.operation(def, rt, name, h)}
 			}
 			if rt.path == "" {
@@ -87,7 +86,7 @@ func (s schemas) name(m protoreflect.MessageDescriptor) string {
 	return name
 }
 
-func (s schemas) operation(def *entity.Definition, rt route, name string, h *entity.Handler) object {
+func (s schemas) operation(def *model.Definition, rt route, name string, h *model.Handler) object {
 	parameters := []object{{"name": "id", "in": "path", "required": true, "schema": nonEmpty()}}
 	for _, name := range rt.parameters {
 		parameters = append(parameters, parameter(name))

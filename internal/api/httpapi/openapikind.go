@@ -5,11 +5,11 @@ import (
 	"strings"
 
 	"writ/actors/apps/stored"
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 // kindOperation describes a route of a whole kind.
-func (s schemas) kindOperation(def *entity.Definition, rt kindRoute) object {
+func (s schemas) kindOperation(def *model.Definition, rt kindRoute) object {
 	var parameters []object
 	for _, name := range rt.parameters {
 		_, text := kindParameter(name)
@@ -39,7 +39,7 @@ func (s schemas) kindOperation(def *entity.Definition, rt kindRoute) object {
 }
 
 // kindParameterSchema describes the values that checkKindParameter accepts.
-func kindParameterSchema(def *entity.Definition, name string) object {
+func kindParameterSchema(def *model.Definition, name string) object {
 	switch typ, _ := kindParameter(name); {
 	case name == "index" && len(def.Indexes()) > 0:
 		return choice(def.Indexes()...)

@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"writ/actors/account"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
@@ -39,7 +39,7 @@ func TestRefusalsReachASimpleClient(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	registry, err := entity.NewRegistry(account.Kinds()...)
+	registry, err := model.NewRegistry(account.Kinds()...)
 	check(err)
 	credentials, err := auth.ParseCredentials([]byte(`{"token": "a"}`))
 	check(err)

@@ -17,9 +17,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/apps/stored"
-	"writ/actors/entity"
 	"writ/base/commandjson"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/rpc"
 )
 
@@ -36,27 +35,27 @@ func keyOf(h http.Header, optional bool) (string, error) {
 	key := h.Get(keyHeader)
 	switch {
 	case slices.ContainsFunc(h.Values(keyHeader), func(v string) bool { return v != key }):
-		return "", entity.Errorf(entity.Invalid, "the request has two different %s headers: send one", keyHeader)
+		return "", model.Errorf(model.Invalid, "the request has two different %s headers: send one", keyHeader)
 	case !utf8.ValidString(key):
 		// Refuse a key that is not UTF-8. Browsers and Python encode headers as Latin-1, while curl sends
 		// UTF-8, so the same key could otherwise arrive as two different byte strings.
-		return "", entity.Errorf(entity.Invalid, "the %s is not UTF-8: use ASCII, which all clients encode the same way", keyHeader)
+		return "", model.Errorf(model.Invalid, "the %s is not UTF-8: use ASCII, which all clients encode the same way", keyHeader)
 	case key == "undefined" || key == "null":
 		// Refuse the strings that JavaScript sends for a missing value. All commands from a web page with
 		// that bug would share one key, and would be mistaken for retries of the first one.
-		return "", entity.Errorf(entity.Invalid, "the %s is %s, as JavaScript sends a variable without a value; if that is the key, put it in quotation marks", keyHeader, key)
+		return "", model.Errorf(model.Invalid, "the %s is %s, as JavaScript sends a variable without a value; if that is the key, put it in quotation marks", keyHeader, key)
 	case strings.HasPrefix(key, `"`) && quoted.MatchString(key):
 		key = unescaper.Replace(key[1 : len(key)-1])
 	case rpc.IsFolded(key):
 		// Refuse a value that looks like repeated headers joined with commas. Otherwise a retry whose header
 		// was added twice would have a different key, and would be executed as a new command.
-		return "", entity.Errorf(entity.Invalid, `the %[1]s repeats a value, separated by commas, as if several equal headers had been joined: `+
+		return "", model.Errorf(model.Invalid, `the %[1]s repeats a value, separated by commas, as if several equal headers had been joined: `+
 			`send the key once; if the commas belong to the key, put it in quotation marks, as in %[1]s: "a, a"`, keyHeader)
 	case strings.HasPrefix(key, `"`):
-		return "", entity.Errorf(entity.Invalid, `the %s begins with a quotation mark but is not one quoted text: write order-1 or "order-1"`, keyHeader)
+		return "", model.Errorf(model.Invalid, `the %s begins with a quotation mark but is not one quoted text: write order-1 or "order-1"`, keyHeader)
 	}
 	if key == "" && !optional {
-		return "", entity.Errorf(entity.Invalid, "the header %s is missing or empty: choose a key, and send the same one in every retry", keyHeader)
+		return "", model.Errorf(model.Invalid, "the header %s is missing or empty: choose a key, and send the same one in every retry", keyHeader)
 	}
 	return key, nil
 }
@@ -76,7 +75,7 @@ func optionsOf(query string, allowed []string) (o options, err error) {
 	// in a time zone offset.
 	_, err = checkedParameters(strings.ReplaceAll(query, "+", "%2B"), allowed, o.set)
 	if err == nil && o.noWait && o.wait > 0 {
-		err = entity.Errorf(entity.Invalid, "the parameters wait and no_wait contradict each other: give one of them")
+		err = model.Errorf(model.Invalid, "the parameters wait and no_wait contradict each other: give one of them")
 	}
 	return o, err
 }
@@ -86,7 +85,7 @@ func optionsOf(query string, allowed []string) (o options, err error) {
 func checkedParameters(query string, allowed []string, check func(name, text string) error) (url.Values, error) {
 	values, err := url.ParseQuery(query)
 	if err != nil {
-		return nil, entity.Errorf(entity.Invalid, "the parameters of the URL cannot be read: %v", err)
+		return nil, model.Errorf(model.Invalid, "the parameters of the URL cannot be read: %v", err)
 	}
 	for name, list := range values {
 		switch {
@@ -98,7 +97,7 @@ func checkedParameters(query string, allowed []string, check func(name, text str
 			err = check(name, list[0])
 		}
 		if err != nil {
-			return nil, entity.Errorf(entity.Invalid, "parameter %.64q: %.300s", name, err)
+			return nil, model.Errorf(model.Invalid, "parameter %.64q: %.300s", name, err)
 		}
 	}
 	return values, nil
@@ -145,14 +144,14 @@ func readBody(r *http.Request, limit string, maximum int) ([]byte, error) {
 		return nil, invalid(http.StatusUnsupportedMediaType, "the body has the Content-Encoding %.32q: send it uncompressed", packed)
 	}
 	if r.ContentLength > int64(maximum) {
-		return nil, entity.OverLimit("body", limit, int(r.ContentLength), maximum)
+		return nil, model.OverLimit("body", limit, int(r.ContentLength), maximum)
 	}
 	body, err := io.ReadAll(io.LimitReader(r.Body, int64(maximum)+1))
 	if err != nil {
-		return nil, entity.Errorf(entity.NotExecuted, "the body was not received completely: retry with the same key")
+		return nil, model.Errorf(model.NotExecuted, "the body was not received completely: retry with the same key")
 	}
 	if len(body) > maximum {
-		return nil, entity.OverLimit("beginning of the body", limit, len(body), maximum)
+		return nil, model.OverLimit("beginning of the body", limit, len(body), maximum)
 	}
 	return body, nil
 }
@@ -163,7 +162,7 @@ func (a *API) message(r *http.Request, c *call) (*anypb.Any, error) {
 	body, err := readBody(r, "gateway.Message", a.cfg.Limits.Message)
 	// Most clients read no response before they have sent their whole request, and would see only a broken connection.
 	// The call's read deadline limits this.
-	if entity.ReasonOf(err) == entity.TooLarge && r.Header.Get("Expect") == "" {
+	if model.ReasonOf(err) == model.TooLarge && r.Header.Get("Expect") == "" {
 		_, _ = io.Copy(io.Discard, r.Body) // the answer is the same
 	}
 	if err != nil {
@@ -182,9 +181,9 @@ func (a *API) message(r *http.Request, c *call) (*anypb.Any, error) {
 	}
 	fields, err := commandjson.Body(body)
 	if err != nil {
-		return nil, entity.Errorf(entity.Invalid, "the body, which must be JSON: %.1000s", err)
+		return nil, model.Errorf(model.Invalid, "the body, which must be JSON: %.1000s", err)
 	}
-	kinds, kind := entityext.Of(a.cfg.Registry), c.entity.GetKind()
+	kinds, kind := a.cfg.Registry, c.entity.GetKind()
 	if c.handler == nil {
 		return stored.TypesOf(a.cfg.Registry, kind).Retry(c.message, fields), nil
 	}
@@ -198,7 +197,7 @@ func (a *API) message(r *http.Request, c *call) (*anypb.Any, error) {
 	if err == nil {
 		return packed, nil
 	}
-	refusal := entity.Errorf(entity.Invalid, "%s: %.1000s", c.message, err)
+	refusal := model.Errorf(model.Invalid, "%s: %.1000s", c.message, err)
 	if omitted, ok := errors.AsType[*commandjson.OmittedError](err); ok {
 		refusal = refusal.With("field", omitted.Fields[0].Path)
 	}

@@ -10,9 +10,8 @@ import (
 	"strings"
 	"sync"
 
-	"writ/actors/entity"
 	"writ/base/commandjson"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
@@ -48,7 +47,7 @@ func newRoutes() []route {
 
 // messages returns the names of the kind's commands or queries, whichever this route serves, and a function
 // that finds their handlers. These names can replace the * in the route's path.
-func (rt route) messages(def *entity.Definition) (names []string, find func(string) *entity.Handler) {
+func (rt route) messages(def *model.Definition) (names []string, find func(string) *model.Handler) {
 	if rt.keyed {
 		return def.Commands(), def.Command
 	}
@@ -61,8 +60,8 @@ type call struct {
 	caller  auth.Identity
 	key     string
 	entity  *writv1.EntityRef
-	message string          // the full name of the command or query; empty for a read of the state
-	handler *entity.Handler // nil for a read of the state, and for a command that has been removed
+	message string         // the full name of the command or query; empty for a read of the state
+	handler *model.Handler // nil for a read of the state, and for a command that has been removed
 	// refusal is set if the command cannot be executed. It is the answer unless the key has an outcome.
 	refusal error
 }
@@ -121,7 +120,7 @@ func (a *API) client(w http.ResponseWriter, r *http.Request, path string) error 
 		defer cancel()
 	}
 	deadline, _ := ctx.Deadline()
-	ref := entity.Ref{Tenant: id.Tenant, Kind: parts[0], ID: parts[1]}
+	ref := model.Ref{Tenant: id.Tenant, Kind: parts[0], ID: parts[1]}
 	if err := a.cfg.Service.Shed(ref, c.key, deadline); err != nil {
 		return err
 	}
@@ -146,9 +145,9 @@ func findRoute(path string) (route, []string, bool) {
 }
 
 // kind returns the definition of a kind, or an error with the status 404 if it does not exist.
-func (a *API) kind(name string) (*entity.Definition, error) {
+func (a *API) kind(name string) (*model.Definition, error) {
 	def, err := a.cfg.Registry.Find(name)
-	if err != nil && problemOf(err).Reason == entity.Invalid {
+	if err != nil && problemOf(err).Reason == model.Invalid {
 		return nil, &statusError{http.StatusNotFound, err}
 	}
 	return def, err
@@ -160,10 +159,10 @@ func (a *API) kind(name string) (*entity.Definition, error) {
 // app.
 func (a *API) deployed(kind string) bool {
 	def := a.cfg.Registry.Kind(kind)
-	return def != nil && entityext.Of(def).App != "" && entityext.Of(a.cfg.Registry).CatchUp != nil
+	return def != nil && def.App != "" && a.cfg.Registry.CatchUp != nil
 }
 
-func (a *API) catchUp() error { return entityext.Of(a.cfg.Registry).CatchUp() }
+func (a *API) catchUp() error { return a.cfg.Registry.CatchUp() }
 
 func (a *API) check(r *http.Request, rt route, parts []string) (*call, error) {
 	c := &call{entity: &writv1.EntityRef{Kind: parts[0], Id: parts[1]}}
@@ -187,7 +186,7 @@ func (a *API) check(r *http.Request, rt route, parts []string) (*call, error) {
 	}
 	c.message, c.handler = name, find(name)
 	if rt.keyed {
-		if err := c.handler.Admit(entity.Caller{}); err != nil {
+		if err := c.handler.Admit(model.Caller{}); err != nil {
 			return nil, err
 		}
 		c.key, err = keyOf(r.Header, c.handler.AtLeastOnce)
@@ -200,9 +199,9 @@ func (a *API) check(r *http.Request, rt route, parts []string) (*call, error) {
 func checkConditions(r *http.Request, rt route) error {
 	switch isCommand := rt.keyed && rt.body; {
 	case r.Header.Get("If-Match") != "":
-		return entity.Errorf(entity.Invalid, "If-Match is not used here: give the parameter if_version")
+		return model.Errorf(model.Invalid, "If-Match is not used here: give the parameter if_version")
 	case r.Header.Get("If-None-Match") != "" && isCommand:
-		return entity.Errorf(entity.Invalid, "If-None-Match is not used here: to execute a command only if its entity is new, give the parameter if_version=0")
+		return model.Errorf(model.Invalid, "If-None-Match is not used here: to execute a command only if its entity is new, give the parameter if_version=0")
 	}
 	return nil
 }
@@ -213,7 +212,7 @@ func (a *API) removed(r *http.Request, rt route, parts []string, refusal error) 
 	if e, ok := errors.AsType[*statusError](refusal); !ok || e.status != http.StatusNotFound || !rt.keyed || checkConditions(r, rt) != nil {
 		return nil
 	}
-	name, unknown := commandjson.FullName(parts[2], entityext.Of(a.cfg.Registry).KeyedCommands(parts[0]))
+	name, unknown := commandjson.FullName(parts[2], a.cfg.Registry.KeyedCommands(parts[0]))
 	key, badKey := keyOf(r.Header, false)
 	options, badOption := optionsOf(r.URL.RawQuery, rt.parameters)
 	if cmp.Or(unknown, badKey, badOption) != nil {
@@ -224,7 +223,7 @@ func (a *API) removed(r *http.Request, rt route, parts []string, refusal error) 
 
 // refused prefers the call's own refusal to that of the entity service, which has not seen the JSON.
 func (c *call) refused(err error) error {
-	if c.refusal != nil && entity.ReasonOf(err) == entity.Invalid {
+	if c.refusal != nil && model.ReasonOf(err) == model.Invalid {
 		return c.refusal
 	}
 	return err

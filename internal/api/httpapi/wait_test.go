@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"writ/actors/account"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
@@ -33,7 +33,7 @@ func (w waiter) Route(ctx context.Context, _ *nodev1.ForwardRequest) (*nodev1.Fo
 // serveWaiter serves the API, and returns a function that sends a command and returns the status and the body.
 func serveWaiter(t *testing.T, w waiter) (api *httpapi.API, server *http.Server, post func(query string) string) {
 	t.Helper()
-	registry, err := entity.NewRegistry(account.Kinds()...)
+	registry, err := model.NewRegistry(account.Kinds()...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"writ/actors/apps/stored"
-	"writ/actors/entity"
+	"writ/base/model"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -47,7 +47,7 @@ func (a *API) watch(w http.ResponseWriter, r *http.Request, s search) error {
 	if !begun {
 		return err
 	}
-	if e, ok := errors.AsType[*entity.Error](err); ok {
+	if e, ok := errors.AsType[*model.Error](err); ok {
 		_ = event("event: end", object{"reason": e.Reason, "detail": e.Message}) // the client may be gone
 	}
 	return nil

@@ -4,7 +4,7 @@ import (
 	"context"
 	"net/http"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -47,10 +47,10 @@ func (a *API) webhook(w http.ResponseWriter, r *http.Request, receiver Receiver,
 	body, err := readBody(r, "", maxBytes)
 	switch {
 	case err == nil:
-	case entity.ReasonOf(err) == entity.TooLarge:
+	case model.ReasonOf(err) == model.TooLarge:
 		receiver.CountRefusal(source, "too_large")
-		return entity.Errorf(entity.TooLarge, "a webhook has at most %d bytes", maxBytes)
-	case entity.ReasonOf(err) == entity.NotExecuted:
+		return model.Errorf(model.TooLarge, "a webhook has at most %d bytes", maxBytes)
+	case model.ReasonOf(err) == model.NotExecuted:
 		receiver.CountRefusal(source, "incomplete")
 		return err
 	default:

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"writ/actors/apps/remote"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/workerproto"
 	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
@@ -93,12 +93,12 @@ func (w *workerAccess) renew(token string) error {
 	header.Set("Authorization", "Bearer "+token)
 	id, err := w.identify(header)
 	switch {
-	case err != nil && entity.ReasonOf(err) == entity.Denied:
+	case err != nil && model.ReasonOf(err) == model.Denied:
 		w.ended = err
 	case err != nil:
 		return err
 	case id.OwnTenant() != w.tenant:
-		w.ended = entity.Errorf(entity.Denied, "the new token belongs to the tenant %q, and the connection to %q: connect again", id.OwnTenant(), w.tenant)
+		w.ended = model.Errorf(model.Denied, "the new token belongs to the tenant %q, and the connection to %q: connect again", id.OwnTenant(), w.tenant)
 	}
 	w.header = header
 	return nil

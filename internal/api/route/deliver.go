@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -80,13 +80,13 @@ func (p *Peers) deliver(ctx context.Context, node string, req *nodev1.DeliverBat
 
 // BatchRef returns the destination of a batch's first event, by which the batch is routed. The node that
 // executes the batch checks the other destinations.
-func BatchRef(req *nodev1.DeliverBatchRequest) (entity.Ref, error) {
+func BatchRef(req *nodev1.DeliverBatchRequest) (model.Ref, error) {
 	if len(req.GetLanes()) == 0 || len(req.GetLanes()[0].GetRows()) == 0 {
-		return entity.Ref{}, entity.Errorf(entity.Invalid, "the batch holds no events")
+		return model.Ref{}, model.Errorf(model.Invalid, "the batch holds no events")
 	}
 	to := req.GetLanes()[0].GetRows()[0].GetDestination()
 	if to == nil {
-		return entity.Ref{}, entity.Errorf(entity.Invalid, "the first event names no destination")
+		return model.Ref{}, model.Errorf(model.Invalid, "the first event names no destination")
 	}
-	return entity.Ref{Tenant: to.GetTenant(), Kind: to.GetKind(), ID: to.GetId()}, nil
+	return model.Ref{Tenant: to.GetTenant(), Kind: to.GetKind(), ID: to.GetId()}, nil
 }

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 )
 
@@ -42,7 +42,7 @@ func unlessSuperseded[Resp any](r *Router, send sender[Resp]) sender[Resp] {
 		r.register(f)
 		defer r.unregister(f)
 		resp, err := send(own, at)
-		if entity.ReasonOf(err) == entity.OutcomeUnknown && errors.Is(context.Cause(own), rpc.ErrSuperseded) {
+		if model.ReasonOf(err) == model.OutcomeUnknown && errors.Is(context.Cause(own), rpc.ErrSuperseded) {
 			err = &supersededError{err}
 		}
 		return resp, err

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -41,8 +41,8 @@ func (p *Peers) Forward(ctx context.Context, node string, req *nodev1.ForwardReq
 // was forwarded, so the refusal concerns this node's own key or certificate, for example while they are
 // rotated. A retry may succeed, and DENIED would make the client give up.
 func retryIfDenied(node string, err error) error {
-	if e, ok := errors.AsType[*entity.Error](err); ok && e.Reason == entity.Denied {
-		return entity.Errorf(entity.NotExecuted, "node %s refuses the calls of this node: %s", node, e.Message)
+	if e, ok := errors.AsType[*model.Error](err); ok && e.Reason == model.Denied {
+		return model.Errorf(model.NotExecuted, "node %s refuses the calls of this node: %s", node, e.Message)
 	}
 	return err
 }
@@ -68,7 +68,7 @@ func (p *Peers) forward(ctx context.Context, node string, req *nodev1.ForwardReq
 	}
 	resp, err := invoke(ctx, p.pool, node, class, req, nodev1.NodeServiceClient.Forward)
 	// An overloaded node needs the stream most, because calls on it cost less.
-	if err == nil || entity.ReasonOf(err) == entity.Overloaded {
+	if err == nil || model.ReasonOf(err) == model.Overloaded {
 		l.stream.Prepare()
 	}
 	return resp, err

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/base/socket"
 	"writ/internal/api/auth"
@@ -192,14 +192,14 @@ func (p *Pool) retire(which func(*link) bool, abort bool) {
 func (p *Pool) acquire(node string, t traffic) (*link, error) {
 	address, ok := p.addresses.Address(node)
 	if !ok {
-		return nil, entity.Errorf(entity.NotExecuted, "the address of node %s is not known here", rpc.ShortText(node, 64))
+		return nil, model.Errorf(model.NotExecuted, "the address of node %s is not known here", rpc.ShortText(node, 64))
 	}
 	l, old, err := p.use(linkKey{node, t}, address)
 	if old != nil {
 		_ = old.close() // it has no users
 	}
 	if err != nil {
-		return nil, entity.Errorf(entity.NotExecuted, "connect to node %s: %s", rpc.ShortText(node, 64), err)
+		return nil, model.Errorf(model.NotExecuted, "connect to node %s: %s", rpc.ShortText(node, 64), err)
 	}
 	return l, nil
 }

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -18,7 +18,7 @@ import (
 	"writ/sharding/shardmap"
 )
 
-// Executor runs routed calls on this node. Its errors are either an *[entity.Error] or the context's error.
+// Executor runs routed calls on this node. Its errors are either a *[model.Error] or the context's error.
 // If this node does not lead the shard, the error is NOT_EXECUTED, with the details "leader" and "term" if
 // they are known. STALE reads need no leader, and are answered from the local replica.
 type Executor interface {
@@ -42,7 +42,7 @@ type Table interface {
 	Replicas(shard uint32) []string
 }
 
-// These are keys in the Details of an entity.Error. A node that refuses a call because it does not lead the
+// These are keys in the Details of a model.Error. A node that refuses a call because it does not lead the
 // shard uses them to report the leader's name and term.
 const (
 	leaderDetail = "leader"
@@ -225,13 +225,13 @@ type sender[Resp any] func(ctx context.Context, at candidate) (Resp, error)
 
 // toLeader sends a call to the leader of an entity's shard, and follows one redirect. After NOT_EXECUTED, it
 // retries as soon as the routing table names another leader, or else after a short pause.
-func toLeader[Resp any](ctx context.Context, r *Router, ref entity.Ref, wait time.Duration, send sender[Resp]) (Resp, error) {
+func toLeader[Resp any](ctx context.Context, r *Router, ref model.Ref, wait time.Duration, send sender[Resp]) (Resp, error) {
 	return atOwner(r, ref, func(shard uint32) (Resp, error) { return toLeaderOf(ctx, r, shard, wait, send) })
 }
 
 // atOwner calls the given function with the shard that owns an entity. If that shard turns out to have split,
 // it calls the function again with the child shard that now owns the entity.
-func atOwner[Resp any](r *Router, ref entity.Ref, ask func(shard uint32) (Resp, error)) (resp Resp, err error) {
+func atOwner[Resp any](r *Router, ref model.Ref, ask func(shard uint32) (Resp, error)) (resp Resp, err error) {
 	shards, hash := r.cfg.Table.Map(), sharding.Hash(ref)
 	if shards.Len() == 0 {
 		return resp, NotFormed()
@@ -269,7 +269,7 @@ func toLeaderOf[Resp any](ctx context.Context, r *Router, shard uint32, wait tim
 		wakeup := r.Changed()
 		tried := r.candidates(shard)
 		resp, err := follow(ctx, shard, tried, send)
-		if entity.ReasonOf(err) != entity.NotExecuted {
+		if model.ReasonOf(err) != model.NotExecuted {
 			if err == nil {
 				r.retries.Answered(tookToken)
 			}
@@ -317,7 +317,7 @@ func toLeaderOf[Resp any](ctx context.Context, r *Router, shard uint32, wait tim
 func follow[Resp any](ctx context.Context, shard uint32, candidates []candidate, send sender[Resp]) (Resp, error) {
 	var resp Resp
 	if len(candidates) == 0 {
-		return resp, entity.Errorf(entity.NotExecuted, "no leader and no replica of shard %d is known", shard)
+		return resp, model.Errorf(model.NotExecuted, "no leader and no replica of shard %d is known", shard)
 	}
 	var err error
 	for _, at := range candidates {
@@ -325,7 +325,7 @@ func follow[Resp any](ctx context.Context, shard uint32, candidates []candidate,
 		if next, ok := redirect(at, err); ok {
 			return send(ctx, next)
 		}
-		if entity.ReasonOf(err) != entity.NotExecuted || shardmap.IsSealed(err) {
+		if model.ReasonOf(err) != model.NotExecuted || shardmap.IsSealed(err) {
 			break
 		}
 	}
@@ -334,8 +334,8 @@ func follow[Resp any](ctx context.Context, shard uint32, candidates []candidate,
 
 // redirect returns the node to try next if err is a NOT_EXECUTED error that names another node as the leader.
 func redirect(at candidate, err error) (candidate, bool) {
-	e, ok := errors.AsType[*entity.Error](err)
-	if !ok || e.Reason != entity.NotExecuted {
+	e, ok := errors.AsType[*model.Error](err)
+	if !ok || e.Reason != model.NotExecuted {
 		return candidate{}, false
 	}
 	leader := e.Details[leaderDetail]
@@ -389,7 +389,7 @@ func (r *Router) waitForOther(ctx context.Context, shard uint32, tried []candida
 // original message, such as "connection refused", would be misleading.
 func (r *Router) hint(shard uint32, err error) error {
 	located := r.located(shard, err)
-	if e, ok := errors.AsType[*entity.Error](located); ok {
+	if e, ok := errors.AsType[*model.Error](located); ok {
 		switch leader := e.Details[leaderDetail]; {
 		case leader == "":
 			e.Message = fmt.Sprintf("shard %d has no leader just now: see \"writ cluster status\"", shard)
@@ -400,14 +400,14 @@ func (r *Router) hint(shard uint32, err error) error {
 	return located
 }
 
-// located returns a copy of an *entity.Error whose Details also name the shard and its presumed leader. It
+// located returns a copy of a *model.Error whose Details also name the shard and its presumed leader. It
 // returns any other error unchanged.
 func (r *Router) located(shard uint32, err error) error {
-	e, ok := errors.AsType[*entity.Error](err)
+	e, ok := errors.AsType[*model.Error](err)
 	if !ok {
 		return err
 	}
-	own := &entity.Error{Reason: e.Reason, Message: e.Message, RetryAfter: e.RetryAfter, Details: maps.Clone(e.Details)}
+	own := &model.Error{Reason: e.Reason, Message: e.Message, RetryAfter: e.RetryAfter, Details: maps.Clone(e.Details)}
 	own.With("shard", strconv.FormatUint(uint64(shard), 10))
 	if node, term := r.cfg.Table.Leader(shard); node != "" && own.Details[leaderDetail] == "" {
 		own.With(leaderDetail, node).With(termDetail, strconv.FormatUint(term, 10))
@@ -417,7 +417,7 @@ func (r *Router) located(shard uint32, err error) error {
 
 // anyReplica sends a stale read to the replicas of an entity's shard until one answers. It tries the local
 // replica, then the leader, then the others, each once.
-func anyReplica[Resp any](ctx context.Context, r *Router, ref entity.Ref, send sender[Resp]) (Resp, error) {
+func anyReplica[Resp any](ctx context.Context, r *Router, ref model.Ref, send sender[Resp]) (Resp, error) {
 	return atOwner(r, ref, func(shard uint32) (Resp, error) { return anyReplicaOf(ctx, r, shard, send) })
 }
 
@@ -426,7 +426,7 @@ func anyReplica[Resp any](ctx context.Context, r *Router, ref entity.Ref, send s
 func anyReplicaOf[Resp any](ctx context.Context, r *Router, shard uint32, send sender[Resp]) (Resp, error) {
 	for began := time.Now(); ; {
 		resp, err := eachReplica(ctx, r, shard, send)
-		if entity.ReasonOf(err) != entity.NotExecuted {
+		if model.ReasonOf(err) != model.NotExecuted {
 			return resp, err
 		}
 		if r.hasSplit(shard, err) {
@@ -446,11 +446,11 @@ func anyReplicaOf[Resp any](ctx context.Context, r *Router, shard uint32, send s
 func eachReplica[Resp any](ctx context.Context, r *Router, shard uint32, send sender[Resp]) (Resp, error) {
 	var resp Resp
 	leader, _ := r.cfg.Table.Leader(shard)
-	var err error = entity.Errorf(entity.NotExecuted, "no replica of shard %d is known", shard)
+	var err error = model.Errorf(model.NotExecuted, "no replica of shard %d is known", shard)
 	for _, at := range r.replicas(shard, leader) {
 		resp, err = send(ctx, at)
 		// A read has no effect, so it can be repeated at another replica even after an unknown outcome.
-		if reason := entity.ReasonOf(err); reason != entity.NotExecuted && reason != entity.OutcomeUnknown || shardmap.IsSealed(err) {
+		if reason := model.ReasonOf(err); reason != model.NotExecuted && reason != model.OutcomeUnknown || shardmap.IsSealed(err) {
 			return resp, err
 		}
 	}
@@ -458,12 +458,12 @@ func eachReplica[Resp any](ctx context.Context, r *Router, shard uint32, send se
 }
 
 // NotFormed returns the refusal of a node that does not know the cluster's shards yet.
-func NotFormed() *entity.Error {
-	return entity.Errorf(entity.NotExecuted, "this node does not know the shards yet: \"writ health\" shows what it is waiting for")
+func NotFormed() *model.Error {
+	return model.Errorf(model.NotExecuted, "this node does not know the shards yet: \"writ health\" shows what it is waiting for")
 }
 
 // CallRef returns the entity that a forwarded call is for.
-func CallRef(req *nodev1.ForwardRequest) (entity.Ref, error) {
+func CallRef(req *nodev1.ForwardRequest) (model.Ref, error) {
 	ref := req.GetSubmit().GetEntity()
 	switch call := req.GetCall().(type) {
 	case *nodev1.ForwardRequest_Read:
@@ -474,9 +474,9 @@ func CallRef(req *nodev1.ForwardRequest) (entity.Ref, error) {
 		ref = call.Cancel.GetEntity()
 	}
 	if ref == nil || req.GetTenant() == "" {
-		return entity.Ref{}, entity.Errorf(entity.Invalid, "the forwarded call names no tenant or entity")
+		return model.Ref{}, model.Errorf(model.Invalid, "the forwarded call names no tenant or entity")
 	}
-	return entity.Ref{Tenant: req.GetTenant(), Kind: ref.GetKind(), ID: ref.GetId()}, nil
+	return model.Ref{Tenant: req.GetTenant(), Kind: ref.GetKind(), ID: ref.GetId()}, nil
 }
 
 // Routes returns the leader of each hash range, so that a client can send commands straight to it.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -40,7 +40,7 @@ func (r *Router) Search(ctx context.Context, req *nodev1.SearchRequest, local Se
 		defer cancel()
 		res, err := invoke(try, r.cfg.Peers.pool, at.node, searches, req, nodev1.NodeServiceClient.Search)
 		if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
-			err = entity.Errorf(entity.NotExecuted, "node %s does not answer", at.node)
+			err = model.Errorf(model.NotExecuted, "node %s does not answer", at.node)
 		}
 		return res, retryIfDenied(at.node, err)
 	}
@@ -49,8 +49,8 @@ func (r *Router) Search(ctx context.Context, req *nodev1.SearchRequest, local Se
 	} else {
 		res, err = anyReplicaOf(ctx, r, req.GetShard(), send)
 	}
-	if entity.ReasonOf(err) == entity.OutcomeUnknown { // a query has no effect, so it is safe to retry
-		err = entity.Errorf(entity.NotExecuted, "the answer of shard %d was lost: retry", req.GetShard())
+	if model.ReasonOf(err) == model.OutcomeUnknown { // a query has no effect, so it is safe to retry
+		err = model.Errorf(model.NotExecuted, "the answer of shard %d was lost: retry", req.GetShard())
 	}
 	return res, err
 }

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/syncutil"
 	"writ/sharding"
 	"writ/sharding/shardmap"
@@ -34,13 +34,13 @@ const (
 func IsSealed(err error) bool { return shardmap.IsSealed(decoded(err)) }
 
 // NotExecuted reports whether an error, which may be a gRPC status, has the reason NOT_EXECUTED.
-func NotExecuted(err error) bool { return entity.ReasonOf(decoded(err)) == entity.NotExecuted }
+func NotExecuted(err error) bool { return model.ReasonOf(decoded(err)) == model.NotExecuted }
 
-// decoded converts a gRPC status with a reason to an entity.Error, and returns any other error unchanged.
+// decoded converts a gRPC status with a reason to a model.Error, and returns any other error unchanged.
 func decoded(err error) error {
 	for _, d := range status.Convert(err).Details() {
 		if info, ok := d.(*errdetails.ErrorInfo); ok {
-			return &entity.Error{Reason: entity.Reason(info.GetReason()), Details: info.GetMetadata()}
+			return &model.Error{Reason: model.Reason(info.GetReason()), Details: info.GetMetadata()}
 		}
 	}
 	return err
@@ -110,7 +110,7 @@ func AllShards[T any](ctx context.Context, m sharding.Map, ask func(ctx context.
 }
 
 // AtOwner asks the shard that owns an entity.
-func AtOwner[T any](ctx context.Context, m sharding.Map, ref entity.Ref, ask func(shard uint32) (T, error)) (answer T, err error) {
+func AtOwner[T any](ctx context.Context, m sharding.Map, ref model.Ref, ask func(shard uint32) (T, error)) (answer T, err error) {
 	err = Descend(ctx, m.Tree(), m.Locate(ref), func(shard uint32) (err error) {
 		if shardmap.Owns(m.Tree(), shard, ref) {
 			answer, err = ask(shard)

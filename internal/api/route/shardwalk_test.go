@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/route"
 	"writ/sharding"
@@ -23,7 +23,7 @@ func cluster(now sharding.Map, born time.Time) func(uint32) (uint32, error) {
 		case shardmap.HasSplit(now, shard):
 			return 0, fmt.Errorf("wrapped: %w", rpc.ToStatus(shardmap.ErrSealed(shard)))
 		case shard >= uint32(now.Tree()) && time.Now().Before(born):
-			return 0, rpc.ToStatus(entity.Errorf(entity.NotExecuted, "no leader"))
+			return 0, rpc.ToStatus(model.Errorf(model.NotExecuted, "no leader"))
 		}
 		return shard, nil
 	}
@@ -51,7 +51,7 @@ func TestWalksFromAnOldMapReachEveryShardOnce(t *testing.T) {
 			t.Errorf("Each: %v, %v; want %v", got, err, now.Shards())
 		}
 		for i := range 50 {
-			ref := entity.Ref{Tenant: "t", Kind: "k", ID: strconv.Itoa(i)}
+			ref := model.Ref{Tenant: "t", Kind: "k", ID: strconv.Itoa(i)}
 			if shard, err := route.AtOwner(t.Context(), old, ref, ask); err != nil || shard != now.Locate(ref) {
 				t.Errorf("Owner of %v: %d, %v; want %d", ref, shard, err, now.Locate(ref))
 			}

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/base/socket"
 	"writ/internal/api/mesh"
@@ -164,7 +164,7 @@ func (s meshService) Tunnel(stream grpc.BidiStreamingServer[nodev1.TunnelFrame, 
 	if err != nil {
 		// Answer NOT_EXECUTED, which can be retried, instead of DENIED. The requested address may be unknown
 		// here only because its node is restarting.
-		return rpc.ToStatus(entity.Errorf(entity.NotExecuted, "no tunnel to %q: %v", rpc.ShortText(first.GetAddress(), 64), err))
+		return rpc.ToStatus(model.Errorf(model.NotExecuted, "no tunnel to %q: %v", rpc.ShortText(first.GetAddress(), 64), err))
 	}
 	// This goroutine cannot leak, because the stream's context ends when this handler returns.
 	go func() {

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/mesh"
 	nodev1 "writ/proto/writ/node/v1"
@@ -116,7 +116,7 @@ func TestOutcomeStaysUnknownWhenATunnelBreaks(t *testing.T) {
 			}()
 			<-leader.hang
 			cut(tri)
-			if err := <-result; entity.ReasonOf(err) != entity.OutcomeUnknown || leader.calls.Load() != 1 {
+			if err := <-result; model.ReasonOf(err) != model.OutcomeUnknown || leader.calls.Load() != 1 {
 				t.Errorf("%v after %d calls", err, leader.calls.Load())
 			}
 		})
@@ -126,7 +126,7 @@ func TestOutcomeStaysUnknownWhenATunnelBreaks(t *testing.T) {
 func TestNothingIsSentThroughANodeWithoutTunnels(t *testing.T) {
 	t.Parallel()
 	leader := &echoLeader{}
-	if _, err := newTriangle(t, leader, false).submit(t.Context(), nil); entity.ReasonOf(err) != entity.NotExecuted || leader.calls.Load() != 0 {
+	if _, err := newTriangle(t, leader, false).submit(t.Context(), nil); model.ReasonOf(err) != model.NotExecuted || leader.calls.Load() != 0 {
 		t.Errorf("%v after %d calls", err, leader.calls.Load())
 	}
 }
@@ -143,22 +143,22 @@ func TestTunnelLeadsOnlyToNodes(t *testing.T) {
 // refusingMesh refuses every tunnel with one reason.
 type refusingMesh struct {
 	nodev1.UnimplementedMeshServiceServer
-	reason entity.Reason
+	reason model.Reason
 }
 
 func (m refusingMesh) Tunnel(grpc.BidiStreamingServer[nodev1.TunnelFrame, nodev1.TunnelFrame]) error {
-	return rpc.ToStatus(entity.Errorf(m.reason, "no tunnel"))
+	return rpc.ToStatus(model.Errorf(m.reason, "no tunnel"))
 }
 
 func TestRefusedTunnelIsNotThePeersAnswer(t *testing.T) {
 	t.Parallel()
-	for _, reason := range []entity.Reason{entity.Denied, entity.Invalid, entity.Overloaded, entity.OutcomeUnknown} {
+	for _, reason := range []model.Reason{model.Denied, model.Invalid, model.Overloaded, model.OutcomeUnknown} {
 		tri, middle := newTriangle(t, &echoLeader{}, false), grpc.NewServer()
 		nodev1.RegisterMeshServiceServer(middle, refusingMesh{reason: reason})
 		tri.caller.addresses.(addressBook)["middle"] = listen(t, middle)
 		_, command := tri.submit(t.Context(), nil)
 		_, control := NewPeers(tri.caller).Report(t.Context(), "leader", &nodev1.ReportRequest{})
-		if entity.ReasonOf(command) != entity.NotExecuted || entity.ReasonOf(control) != entity.NotExecuted {
+		if model.ReasonOf(command) != model.NotExecuted || model.ReasonOf(control) != model.NotExecuted {
 			t.Errorf("after a refusal with %s, a command got %v and a control call %v", reason, command, control)
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -20,7 +20,7 @@ func (all laneList) LanesOf(_ persistence.Which, after persistence.LaneName, lim
 func TestLongBacklogHidesNoOtherSink(t *testing.T) {
 	var lanes laneList
 	for i, to := range []string{"mail", "mail", "mail", "kind", "bank"} {
-		name := persistence.LaneName{Source: entity.Ref{ID: "abcde"[i:]}, Destination: entity.Ref{Kind: to}}
+		name := persistence.LaneName{Source: model.Ref{ID: "abcde"[i:]}, Destination: model.Ref{Kind: to}}
 		lanes = append(lanes, persistence.LaneState{LaneName: name, Lane: &recordv1.Lane{Status: recordv1.Lane_ACTIVE, Numbered: 7, Confirmed: 5}})
 	}
 	lanes[1].Lane.Status = recordv1.Lane_PARKED

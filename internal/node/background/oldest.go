@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/task"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
@@ -107,7 +107,7 @@ func (s *oldestSearch) justArrived(shard uint32, event persistence.WaitingEvent,
 
 // laneReader is the part of a shard's store that reads the events of a lane.
 type laneReader interface {
-	Rows(source, destination entity.Ref, from uint64, maxEvents, maxBytes int) ([]*recordv1.Row, error)
+	Rows(source, destination model.Ref, from uint64, maxEvents, maxBytes int) ([]*recordv1.Row, error)
 }
 
 // onlySeemsLate reports whether a result of run has become late during the pause, although it has been delivered. Long

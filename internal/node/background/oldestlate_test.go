@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/task"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
@@ -14,7 +14,7 @@ import (
 
 type laneOf []*recordv1.Row
 
-func (l laneOf) Rows(_, _ entity.Ref, _ uint64, _, _ int) ([]*recordv1.Row, error) { return l, nil }
+func (l laneOf) Rows(_, _ model.Ref, _ uint64, _, _ int) ([]*recordv1.Row, error) { return l, nil }
 
 func TestDeliveredEventDoesNotBecomeLate(t *testing.T) {
 	now := time.Now()

@@ -11,8 +11,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/apps/saga"
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/problem"
 	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
@@ -67,7 +66,7 @@ type timerTally struct {
 // timerInputs is what the result of a scan depends on, apart from the time.
 type timerInputs struct {
 	hashes  []uint64 // of the shard's buckets
-	kinds   *entityext.Snapshot[*entity.Definition]
+	kinds   *model.Snapshot
 	restore *nodev1.Restore
 }
 
@@ -93,8 +92,8 @@ func (t *timerTally) advanceAges(now time.Time) {
 // timerStore is the part of a shard's store that a scan of its timers needs.
 type timerStore interface {
 	Meta() *recordv1.ShardMeta
-	Lane(source, destination entity.Ref) (*recordv1.Lane, error)
-	TimersWhere(of entity.Ref, after string, limit int, wanted func(record.TimerRole) bool, yield func(string, entity.Ref, string, *recordv1.Timer)) (string, error)
+	Lane(source, destination model.Ref) (*recordv1.Lane, error)
+	TimersWhere(of model.Ref, after string, limit int, wanted func(record.TimerRole) bool, yield func(string, model.Ref, string, *recordv1.Timer)) (string, error)
 }
 
 // timerScan reads all timers of a shard, because parked timers are not indexed. A scan may be spread over
@@ -107,10 +106,10 @@ type timerScan struct {
 
 // advance scans more of the shard's timers: at least one page, and then further pages until the time budget
 // is used up. It does nothing while the last complete scan's result holds.
-func (s *timerScan) advance(store timerStore, kinds *entity.Registry, restore *nodev1.Restore, now time.Time, budget time.Duration) error {
+func (s *timerScan) advance(store timerStore, kinds *model.Registry, restore *nodev1.Restore, now time.Time, budget time.Duration) error {
 	began := time.Now()
 	if s.partial.problems == nil {
-		inputs := timerInputs{store.Meta().GetHashes(), entityext.Of(kinds).Load(), restore}
+		inputs := timerInputs{store.Meta().GetHashes(), kinds.Load(), restore}
 		if s.complete.holds(inputs, now) {
 			s.complete.advanceAges(now)
 			return nil
@@ -123,7 +122,7 @@ func (s *timerScan) advance(store timerStore, kinds *entity.Registry, restore *n
 	s.partial.advanceAges(now)
 	for {
 		var sagas []openSaga // counted after the read, because that needs further reads
-		next, err := store.TimersWhere(entity.Ref{}, s.position, timerScanPage, record.TimerRole.HoldsWork, func(_ string, ref entity.Ref, name string, t *recordv1.Timer) {
+		next, err := store.TimersWhere(model.Ref{}, s.position, timerScanPage, record.TimerRole.HoldsWork, func(_ string, ref model.Ref, name string, t *recordv1.Timer) {
 			if record.RoleOf(name, t) == record.OpenSaga {
 				saga.DropData(t.GetSaga())
 				t.Message, sagas = nil, append(sagas, openSaga{ref, t})
@@ -150,7 +149,7 @@ func (s *timerScan) advance(store timerStore, kinds *entity.Registry, restore *n
 	}
 }
 
-func (s *timerScan) count(ref entity.Ref, name string, t *recordv1.Timer, now int64) {
+func (s *timerScan) count(ref model.Ref, name string, t *recordv1.Timer, now int64) {
 	tally, state := &s.partial, actors.TimerProblem(t, now)
 	tally.ByProblem[state]++
 	switch state {
@@ -184,14 +183,14 @@ func (s *timerScan) count(ref entity.Ref, name string, t *recordv1.Timer, now in
 }
 
 type openSaga struct {
-	ref   entity.Ref
+	ref   model.Ref
 	timer *recordv1.Timer
 }
 
-func (s *timerScan) countSaga(store timerStore, def *entity.Definition, restore *nodev1.Restore, open openSaga, now time.Time) {
+func (s *timerScan) countSaga(store timerStore, def *model.Definition, restore *nodev1.Restore, open openSaga, now time.Time) {
 	tally, ref := &s.partial, open.ref
 	status := saga.StatusAt(now, def, open.timer, restore, func(kind, id string) *recordv1.Lane {
-		lane, _ := store.Lane(ref, entity.Ref{Tenant: ref.Tenant, Kind: kind, ID: id}) // the store reports its own errors
+		lane, _ := store.Lane(ref, model.Ref{Tenant: ref.Tenant, Kind: kind, ID: id}) // the store reports its own errors
 		return lane
 	})
 	for _, at := range saga.StatusChanges(open.timer.GetSaga()) {

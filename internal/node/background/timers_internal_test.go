@@ -8,7 +8,7 @@ import (
 	"writ/actors"
 	"writ/actors/account"
 	"writ/actors/apps/saga"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/record"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -24,12 +24,12 @@ func (c *countedTimers) Meta() *recordv1.ShardMeta {
 	return &recordv1.ShardMeta{Hashes: []uint64{c.hash}}
 }
 
-func (c *countedTimers) Lane(_, _ entity.Ref) (*recordv1.Lane, error) { return &recordv1.Lane{}, nil }
+func (c *countedTimers) Lane(_, _ model.Ref) (*recordv1.Lane, error) { return &recordv1.Lane{}, nil }
 
-func (c *countedTimers) TimersWhere(_ entity.Ref, _ string, _ int, _ func(record.TimerRole) bool, yield func(string, entity.Ref, string, *recordv1.Timer)) (string, error) {
+func (c *countedTimers) TimersWhere(_ model.Ref, _ string, _ int, _ func(record.TimerRole) bool, yield func(string, model.Ref, string, *recordv1.Timer)) (string, error) {
 	c.scans++
 	for name, timer := range c.timers {
-		yield(name, entity.Ref{Kind: "account", ID: "a"}, name, timer)
+		yield(name, model.Ref{Kind: "account", ID: "a"}, name, timer)
 	}
 	return "", nil
 }
@@ -37,7 +37,7 @@ func (c *countedTimers) TimersWhere(_ entity.Ref, _ string, _ int, _ func(record
 func TestTimersOfAnIdleShardAreReadOnlyWhenTheirStateCanChange(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		kinds, err := entity.NewRegistry(account.Kinds()...)
+		kinds, err := model.NewRegistry(account.Kinds()...)
 		if err != nil {
 			t.Fatal(err)
 		}

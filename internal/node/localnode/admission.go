@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"writ/actors/entity"
 	"writ/base/metastate"
+	"writ/base/model"
 	"writ/base/system"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -17,10 +17,10 @@ import (
 // deduplication windows, and forget new idempotency keys too early.
 func (p *Parts) Admit(shard uint32) error {
 	if ok, reason := p.CaughtUp(); !ok {
-		return entity.Errorf(entity.NotExecuted, "node %s cannot accept commands until it has the current contract from the meta group: %s", p.node.ID, reason)
+		return model.Errorf(model.NotExecuted, "node %s cannot accept commands until it has the current contract from the meta group: %s", p.node.ID, reason)
 	}
 	if reason := p.node.Schemas.Reason(); reason != "" {
-		return entity.Errorf(entity.NotExecuted, "%s", reason)
+		return model.Errorf(model.NotExecuted, "%s", reason)
 	}
 	if err := p.node.Disk.Admit(); err != nil {
 		return err
@@ -33,11 +33,11 @@ func (p *Parts) Admit(shard uint32) error {
 	if p.Restore().GetPaused() {
 		voters, _ := r.Members()
 		if reason := p.UnderReplicated(shard, len(voters)); reason != "" {
-			return entity.Errorf(entity.NotExecuted, "%s", reason)
+			return model.Errorf(model.NotExecuted, "%s", reason)
 		}
 	}
 	if size, limit := r.Store().UnflushedBytes(), p.node.MaxUnflushed; size > limit {
-		return entity.Overload("store.Unflushed", limit, "shard %d has %d bytes that are not flushed to disk yet", shard, size).Retry(time.Second)
+		return model.Overload("store.Unflushed", limit, "shard %d has %d bytes that are not flushed to disk yet", shard, size).Retry(time.Second)
 	}
 	return nil
 }
@@ -70,7 +70,7 @@ func (p *Parts) refuseAt(c *system.Cap) error {
 	if c == nil || !c.Reached() {
 		return nil
 	}
-	return entity.Overload(c.Name, int64(c.Max>>20), "node %s has reached its cap and uses %d MiB", p.node.ID, c.Used()>>20).Retry(time.Second)
+	return model.Overload(c.Name, int64(c.Max>>20), "node %s has reached its cap and uses %d MiB", p.node.ID, c.Used()>>20).Retry(time.Second)
 }
 
 // StoredBytes returns the size of the data in all local shards: the bytes in use in their files, plus the
@@ -118,10 +118,10 @@ func (p *Parts) Paused(to *recordv1.Ref) bool { return checkPaused(p.Meta.State(
 func checkPaused(s *nodev1.MetaState, to *recordv1.Ref) error {
 	for _, paused := range s.GetPaused() {
 		if paused.GetKind() == "*" {
-			return entity.Errorf(entity.NotExecuted, `all events are paused (%s): "writ cluster resume" resumes them`, paused.GetReason())
+			return model.Errorf(model.NotExecuted, `all events are paused (%s): "writ cluster resume" resumes them`, paused.GetReason())
 		}
 		if covers(paused, to) {
-			return entity.Errorf(entity.NotExecuted, "events to %s are paused (%s): \"writ lanes resume --destination %[1]s\" resumes them", nameOfPaused(paused), paused.GetReason())
+			return model.Errorf(model.NotExecuted, "events to %s are paused (%s): \"writ lanes resume --destination %[1]s\" resumes them", nameOfPaused(paused), paused.GetReason())
 		}
 	}
 	return nil

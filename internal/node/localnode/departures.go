@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/syncutil"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
@@ -104,7 +104,7 @@ func (d *departures) status(node string) (stopping, justBack bool) {
 func (n *Node) HoldForStop(ctx context.Context, node string) (*nodev1.OwnAttemptsResponse, error) {
 	p := n.Parts()
 	if p == nil || n.Table.Map().Len() == 0 {
-		return nil, entity.Errorf(entity.NotExecuted, "node %s is starting", n.ID)
+		return nil, model.Errorf(model.NotExecuted, "node %s is starting", n.ID)
 	}
 	if p.Meta.State().GetNodes()[node] == nil {
 		return n.OwnAttempts(), nil

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/services/query"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
@@ -76,8 +76,8 @@ func (h Executor) Execute(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 	// Make an INVALID error retryable until this node has confirmed that its binary's kinds are compatible
 	// with the cluster's. Until then the error may be wrong, because the runtime validates a call against
 	// this binary's kinds even if another node leads the shard.
-	if !admitted && err != nil && entity.ReasonOf(err) == entity.Invalid {
-		err = entity.Errorf(entity.NotExecuted, "%s", cmp.Or(h.node.Schemas.Reason(), "node "+h.node.ID+" does not serve yet: retry"))
+	if !admitted && err != nil && model.ReasonOf(err) == model.Invalid {
+		err = model.Errorf(model.NotExecuted, "%s", cmp.Or(h.node.Schemas.Reason(), "node "+h.node.ID+" does not serve yet: retry"))
 	}
 	return res, h.redirected(req.GetShard(), err)
 }
@@ -94,8 +94,8 @@ func (h Executor) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequ
 // redirected adds the shard's current leader to a NOT_EXECUTED error, because the caller's routing table may
 // be older than this node's. If the shard has split, it returns shardmap.ErrSealed instead.
 func (h Executor) redirected(shard uint32, err error) error {
-	refused, ok := errors.AsType[*entity.Error](err)
-	if !ok || refused.Reason != entity.NotExecuted {
+	refused, ok := errors.AsType[*model.Error](err)
+	if !ok || refused.Reason != model.NotExecuted {
 		return err
 	}
 	if h.node.Table.Sealed(shard) {

@@ -6,10 +6,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/actors/entity"
 	"writ/actors/sink"
 	"writ/base/disk"
 	"writ/base/heap"
+	"writ/base/model"
 	"writ/base/system"
 	"writ/base/task"
 	"writ/internal/api/mesh"
@@ -26,7 +26,7 @@ import (
 // node opens, before any other goroutine uses it.
 type Node struct {
 	ID, Dir  string
-	Registry *entity.Registry
+	Registry *model.Registry
 	Log      *slog.Logger
 	// InitialNodes is the number of nodes that the cluster starts with.
 	InitialNodes int
@@ -108,7 +108,7 @@ func (n *Node) Replicas() []*replica.Replica {
 
 // Leads reports whether this node leads the shard of an entity. It returns false while package schemaguard
 // keeps the node from serving, which it does if the binary would misread stored data.
-func (n *Node) Leads(ref entity.Ref) bool {
+func (n *Node) Leads(ref model.Ref) bool {
 	p, shards := n.Parts(), n.Table.Map()
 	if p == nil || shards.Len() == 0 || !n.Schemas.Admitted() {
 		return false
@@ -126,17 +126,17 @@ func (n *Node) ActiveFormat() uint32 {
 }
 
 // ErrNotFormed returns the error for a call that arrives before this node knows the cluster's shards.
-func (n *Node) ErrNotFormed() *entity.Error {
+func (n *Node) ErrNotFormed() *model.Error {
 	if reason := n.lastCopy(); reason != "" {
-		return entity.Errorf(entity.NotExecuted, "%s", reason)
+		return model.Errorf(model.NotExecuted, "%s", reason)
 	}
 	if n.Identity.Member() {
-		return entity.Errorf(entity.NotExecuted, "this node has just started and does not know the shards of its cluster yet: retry, or ask another node")
+		return model.Errorf(model.NotExecuted, "this node has just started and does not know the shards of its cluster yet: retry, or ask another node")
 	}
 	if holders := n.membersOfACluster(); n.ClusterID() == "" && len(holders) > 0 {
-		return entity.Errorf(entity.NotExecuted, "node %s has no data, and waits to join the cluster of %s: see \"writ health\" there", n.ID, strings.Join(holders, ", "))
+		return model.Errorf(model.NotExecuted, "node %s has no data, and waits to join the cluster of %s: see \"writ health\" there", n.ID, strings.Join(holders, ", "))
 	}
-	return entity.Errorf(entity.NotExecuted, "the cluster is not formed yet: \"writ health\" says which nodes it waits for")
+	return model.Errorf(model.NotExecuted, "the cluster is not formed yet: \"writ health\" says which nodes it waits for")
 }
 
 // Alive reports whether gossip considers a node alive. This node always is.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"writ/actors"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/services/guarantee"
 	"writ/persistence"
 	"writ/persistence/replica"
@@ -108,5 +108,5 @@ func (p *Parts) Store(shard uint32) (*persistence.Store, error) {
 
 // ErrGone is the error for a shard whose replica has left this node during a call.
 func (p *Parts) ErrGone(shard uint32) error {
-	return entity.Errorf(entity.NotExecuted, "shard %d is no longer open on node %s", shard, p.node.ID)
+	return model.Errorf(model.NotExecuted, "shard %d is no longer open on node %s", shard, p.node.ID)
 }

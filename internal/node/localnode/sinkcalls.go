@@ -5,8 +5,8 @@ import (
 	"log/slog"
 	"time"
 
-	"writ/actors/entity"
 	"writ/actors/sink"
+	"writ/base/model"
 	"writ/base/syncutil"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
@@ -60,14 +60,14 @@ func (p *Parts) BeforeSeal(ctx context.Context, shard uint32) (release func()) {
 }
 
 // ResumeRunningCall has a lane delivered whose function waits for its takeover, if this node leads its emitter.
-func (n *Node) ResumeRunningCall(source, destination entity.Ref) {
+func (n *Node) ResumeRunningCall(source, destination model.Ref) {
 	if p := n.Parts(); p != nil {
 		p.Runtime.ResumeRunningCall(source, destination)
 	}
 }
 
 // Ledger implements sink.Config.Ledger.
-func (n *Node) Ledger(ref entity.Ref) (_ *sinkv1.Ledger, leads bool) {
+func (n *Node) Ledger(ref model.Ref) (_ *sinkv1.Ledger, leads bool) {
 	if !n.Leads(ref) {
 		return nil, false
 	}

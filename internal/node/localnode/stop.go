@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/actors/entity"
 	"writ/actors/sink"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/base/syncutil"
 	"writ/persistence"
@@ -75,7 +75,7 @@ func (p *Parts) openAttempts() map[sink.AttemptName]bool {
 }
 
 // replicaOf returns this node's replica of an entity's shard, or nil.
-func (p *Parts) replicaOf(ref entity.Ref) *replica.Replica {
+func (p *Parts) replicaOf(ref model.Ref) *replica.Replica {
 	shards := p.node.Table.Map()
 	if shards.Len() == 0 {
 		return nil
@@ -93,7 +93,7 @@ func (p *Parts) replicaOf(ref entity.Ref) *replica.Replica {
 }
 
 // storeOf returns the store of that replica, or nil.
-func (p *Parts) storeOf(ref entity.Ref) *persistence.Store {
+func (p *Parts) storeOf(ref model.Ref) *persistence.Store {
 	if r := p.replicaOf(ref); r != nil {
 		return r.Store()
 	}
@@ -256,7 +256,7 @@ func (s *stopWait) unfinished() int {
 
 // inShardThat reports whether a condition holds for this node's replica at either end of an attempt's lane.
 func (s *stopWait) inShardThat(condition func(*replica.Replica) bool, a sink.AttemptName) bool {
-	return slices.ContainsFunc([]entity.Ref{a.Source, a.Destination}, func(ref entity.Ref) bool {
+	return slices.ContainsFunc([]model.Ref{a.Source, a.Destination}, func(ref model.Ref) bool {
 		r := s.replicaOf(ref)
 		return r != nil && condition(r)
 	})

@@ -1,7 +1,7 @@
 package server
 
 import (
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/textutil"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -16,11 +16,11 @@ func UpdateFor(req *nodev1.ChangeLaneRequest, lane *recordv1.Lane) (*recordv1.La
 	case action == nodev1.ChangeLaneRequest_SKIP:
 		return skipFor(req.GetSequence(), lane)
 	case action == nodev1.ChangeLaneRequest_REPLAY && status == recordv1.Lane_PAUSED:
-		return nil, entity.Errorf(entity.Invalid, "the lane is paused (%s): resume it", lane.GetReason())
+		return nil, model.Errorf(model.Invalid, "the lane is paused (%s): resume it", lane.GetReason())
 	case action == nodev1.ChangeLaneRequest_RESUME && status == recordv1.Lane_PARKED:
-		return nil, entity.Errorf(entity.Invalid, "the lane is parked (%s): replay it, or skip its first event", lane.GetReason())
+		return nil, model.Errorf(model.Invalid, "the lane is parked (%s): replay it, or skip its first event", lane.GetReason())
 	case action == nodev1.ChangeLaneRequest_PAUSE && status == recordv1.Lane_PARKED:
-		return nil, entity.Errorf(entity.Invalid, "the lane is parked (%s) and is already stopped", lane.GetReason())
+		return nil, model.Errorf(model.Invalid, "the lane is parked (%s) and is already stopped", lane.GetReason())
 	case action == nodev1.ChangeLaneRequest_PAUSE && status == recordv1.Lane_PAUSED:
 		return nil, nil
 	case action == nodev1.ChangeLaneRequest_PAUSE:
@@ -31,7 +31,7 @@ func UpdateFor(req *nodev1.ChangeLaneRequest, lane *recordv1.Lane) (*recordv1.La
 		}
 		return resume, nil
 	}
-	return nil, entity.Errorf(entity.Invalid, "the request must specify an action for the lane")
+	return nil, model.Errorf(model.Invalid, "the request must specify an action for the lane")
 }
 
 // skipFor returns the record that skips the first waiting event of a parked or paused lane. The given
@@ -41,9 +41,9 @@ func skipFor(sequence uint64, lane *recordv1.Lane) (*recordv1.LaneUpdate, error)
 	first := lane.GetConfirmed() + 1
 	switch {
 	case lane.GetStatus() == recordv1.Lane_ACTIVE:
-		return nil, entity.Errorf(entity.Invalid, "the lane is active and its events are being delivered: pause it first")
+		return nil, model.Errorf(model.Invalid, "the lane is active and its events are being delivered: pause it first")
 	case sequence != first || first > lane.GetNumbered():
-		return nil, entity.Errorf(entity.Invalid, "event %d is not the first waiting event of the lane, which is acknowledged up to event %d of %d", sequence, lane.GetConfirmed(), lane.GetNumbered())
+		return nil, model.Errorf(model.Invalid, "event %d is not the first waiting event of the lane, which is acknowledged up to event %d of %d", sequence, lane.GetConfirmed(), lane.GetNumbered())
 	}
 	return &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Skip{Skip: sequence}}, nil
 }

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"writ/actors/apps/schema"
-	"writ/actors/entity"
 	"writ/base/disk"
 	"writ/base/format"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/base/system"
 	"writ/base/zones"
@@ -226,9 +226,9 @@ func (a *admin) leading(shard uint32) (*localnode.Parts, *replica.Leadership, er
 			return nil, nil, a.node.ErrNotFormed()
 		}
 		if shards.Depth() == 0 {
-			return nil, nil, entity.Errorf(entity.Invalid, "shard %d does not exist: there are %d, numbered from 0", shard, shards.Len())
+			return nil, nil, model.Errorf(model.Invalid, "shard %d does not exist: there are %d, numbered from 0", shard, shards.Len())
 		}
-		return nil, nil, entity.Errorf(entity.Invalid, "shard %d does not exist: see \"writ cluster shards\"", shard)
+		return nil, nil, model.Errorf(model.Invalid, "shard %d does not exist: see \"writ cluster shards\"", shard)
 	}
 	return p, nil, nil
 }

@@ -7,8 +7,7 @@ import (
 
 	"writ/actors/apps/definitions"
 	"writ/actors/apps/schema"
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/services/impact"
@@ -27,7 +26,7 @@ func (a *admin) CheckApp(ctx context.Context, req *nodev1.CheckAppRequest) (*nod
 		err = a.allowApp(id, req.GetVersion(), state.GetApps()[req.GetApp()].GetCurrent())
 	}
 	if err == nil && req.GetApp() == "" {
-		err = entity.Errorf(entity.Invalid, "the request must name an app")
+		err = model.Errorf(model.Invalid, "the request must name an app")
 	}
 	if err != nil {
 		return nil, rpc.ToStatus(err)
@@ -67,10 +66,10 @@ func (a *admin) CheckApp(ctx context.Context, req *nodev1.CheckAppRequest) (*nod
 }
 
 // scheduleWarnings warns of an app's kinds whose schedules would run in a tenant that no client uses.
-func (a *admin) scheduleWarnings(app string, next *entity.Registry) (findings []*nodev1.CheckAppResponse_Finding) {
+func (a *admin) scheduleWarnings(app string, next *model.Registry) (findings []*nodev1.CheckAppResponse_Finding) {
 	for _, kind := range next.Kinds() {
 		def := next.Kind(kind)
-		if text := a.node.TenantGuard.ScheduleWarning(def); text != "" && entityext.Of(def).App == app {
+		if text := a.node.TenantGuard.ScheduleWarning(def); text != "" && def.App == app {
 			findings = append(findings, &nodev1.CheckAppResponse_Finding{Subject: "kind " + kind, Text: text})
 		}
 	}

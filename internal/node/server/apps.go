@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"writ/actors/apps"
-	"writ/actors/entity"
 	"writ/base/metastate"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/base/syncutil"
 	"writ/internal/api/auth"
@@ -28,7 +28,7 @@ const (
 )
 
 func (s *Server) appRules() apps.Rules {
-	return apps.Rules{Builder: s.Apps.Builder, Check: func(state *nodev1.MetaState, registry *entity.Registry) error {
+	return apps.Rules{Builder: s.Apps.Builder, Check: func(state *nodev1.MetaState, registry *model.Registry) error {
 		// Refuse to remove a kind for which the contract has a window, because nodes would then fail to
 		// start.
 		for kind := range state.GetContract().GetWindowByKind() {
@@ -67,7 +67,7 @@ func (a *admin) Deploy(ctx context.Context, req *nodev1.DeployRequest) (*nodev1.
 				a.node.Refusals.Note("app", err)
 			}
 			if err != nil {
-				return entity.Errorf(entity.Invalid, "%v", err)
+				return model.Errorf(model.Invalid, "%v", err)
 			}
 			return nil
 		}
@@ -91,7 +91,7 @@ func (a *admin) allowApp(id auth.Identity, versions ...*nodev1.AppVersion) error
 		}
 		v, err := a.node.Apps.Load(stored)
 		if err != nil {
-			return entity.Errorf(entity.Invalid, "%v", err)
+			return model.Errorf(model.Invalid, "%v", err)
 		}
 		names := slices.Concat(v.KindNames(), v.Manifest.GetEmitsTo())
 		for _, kind := range v.Manifest.GetKinds() {
@@ -290,7 +290,7 @@ func (s *Server) awaitMetaLeader() error {
 		ready = err == nil && awaitVersion(ctx, p, report.GetMetaVersion()) == nil
 	}
 	if !ready {
-		return entity.Errorf(entity.NotExecuted, "node %s cannot reach the leader of the meta group, so it cannot tell which kinds are deployed: check the names, and try again", s.ID)
+		return model.Errorf(model.NotExecuted, "node %s cannot reach the leader of the meta group, so it cannot tell which kinds are deployed: check the names, and try again", s.ID)
 	}
 	s.SyncApps(p)
 	return nil

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
-	"writ/actors/entity"
 	"writ/actors/sink"
+	"writ/base/model"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -34,7 +34,7 @@ func CountCalls(ctx context.Context, store *persistence.Store, sinks *sink.Set) 
 // ledger is nil unless the entity belongs to a sink. Entities are found through their applied marks, so one
 // that has never applied an event is skipped. Such an entity has no finished calls in its ledger.
 func eachLedger(ctx context.Context, store *persistence.Store, selected func(kind string) bool,
-	visit func(entity.Ref, *sinkv1.Ledger) error,
+	visit func(model.Ref, *sinkv1.Ledger) error,
 ) error {
 	for at := (persistence.LaneName{}); ctx.Err() == nil; {
 		marks, err := store.MarksAfter(at, pageSize)

@@ -5,7 +5,7 @@ import (
 	"context"
 	"fmt"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/node/localnode"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -34,7 +34,7 @@ func (s *Server) shardWaitsFor(ctx context.Context, shard uint32, through int64)
 	if ok, _ := p.CaughtUp(); !ok || p.Restore().GetPaused() {
 		return fmt.Sprintf("node %s to learn that the cluster is resumed", s.ID), nil
 	}
-	if name := s.Sources.Behind(func(intake entity.Ref) bool { return shardmap.Owns(s.Table.Map().Tree(), shard, intake) }); name != "" {
+	if name := s.Sources.Behind(func(intake model.Ref) bool { return shardmap.Owns(s.Table.Map().Tree(), shard, intake) }); name != "" {
 		return fmt.Sprintf("source %s to read its backlog", name), nil
 	}
 	if through == 0 {

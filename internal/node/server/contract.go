@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/node/localnode"
 	"writ/internal/services/guarantee"
 	nodev1 "writ/proto/writ/node/v1"
@@ -19,12 +19,12 @@ func (a *admin) SetContract(ctx context.Context, req *nodev1.SetContractRequest)
 		var changed *nodev1.Contract
 		err := p.Meta.Update(ctx, func(s *nodev1.MetaState) error {
 			if s.GetContract() == nil {
-				return entity.Errorf(entity.NotExecuted, "the cluster has no contract yet: try again")
+				return model.Errorf(model.NotExecuted, "the cluster has no contract yet: try again")
 			}
 			changed = proto.CloneOf(s.GetContract())
 			guarantee.Amend(changed, req)
 			if err := errors.Join(guarantee.CheckAmended(changed, a.node.Registry), a.node.Sources.CheckContract(changed, s.GetSources())); err != nil {
-				return entity.Errorf(entity.Invalid, "%v", err)
+				return model.Errorf(model.Invalid, "%v", err)
 			}
 			s.Contract = changed
 			return nil

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"writ/actors/apps/definitions"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/base/syncutil"
 	"writ/internal/node/localnode"
@@ -26,7 +26,7 @@ func (a *admin) classOf(class nodev1.Definition_Class) (*localnode.Parts, defini
 	case class == nodev1.Definition_SOURCE:
 		return p, a.node.Sources, nil
 	}
-	return nil, nil, entity.Errorf(entity.Invalid, "the request must specify sinks or sources")
+	return nil, nil, model.Errorf(model.Invalid, "the request must specify sinks or sources")
 }
 
 // ListDefinitions implements AdminService.
@@ -40,7 +40,7 @@ func (a *admin) ListDefinitions(ctx context.Context, req *nodev1.ListDefinitions
 	}
 	list, err := definitions.List(ctx, p.Meta.State(), class, a.node.Secrets, req)
 	if err != nil {
-		return nil, rpc.ToStatus(entity.Errorf(entity.Invalid, "%v", err))
+		return nil, rpc.ToStatus(model.Errorf(model.Invalid, "%v", err))
 	}
 	return &nodev1.ListDefinitionsResponse{Definitions: list}, nil
 }
@@ -63,7 +63,7 @@ func (a *admin) ChangeDefinitions(ctx context.Context, req *nodev1.ChangeDefinit
 			a.node.Refusals.Note(definitions.Noun(req.GetClass()), err)
 		}
 		if err != nil {
-			return entity.Errorf(entity.Invalid, "%v", err)
+			return model.Errorf(model.Invalid, "%v", err)
 		}
 		return nil
 	}); err != nil {

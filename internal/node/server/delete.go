@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -24,11 +24,11 @@ func (a *admin) DeleteEntities(ctx context.Context, req *nodev1.DeleteEntitiesRe
 		return nil, rpc.ToStatus(a.node.ErrNotFormed())
 	}
 	if len(req.GetIds()) > maxDeleteIDs {
-		return nil, rpc.ToStatus(entity.Errorf(entity.Invalid, "the request names %d entities: delete at most %d at a time", len(req.GetIds()), maxDeleteIDs))
+		return nil, rpc.ToStatus(model.Errorf(model.Invalid, "the request names %d entities: delete at most %d at a time", len(req.GetIds()), maxDeleteIDs))
 	}
 	byShard := map[uint32][]string{}
 	for _, id := range req.GetIds() {
-		shard := shards.Locate(entity.Ref{Tenant: req.GetTenant(), Kind: req.GetKind(), ID: id})
+		shard := shards.Locate(model.Ref{Tenant: req.GetTenant(), Kind: req.GetKind(), ID: id})
 		byShard[shard] = append(byShard[shard], id)
 	}
 	for shard, ids := range byShard {
@@ -52,7 +52,7 @@ func (a *admin) deleteInShard(ctx context.Context, shard uint32, req *nodev1.Del
 	deletes.SetLimit(deletesAtOnce)
 	for _, id := range req.GetIds() {
 		deletes.Go(func() error {
-			return p.Runtime.Delete(ctx, shard, entity.Ref{Tenant: req.GetTenant(), Kind: req.GetKind(), ID: id})
+			return p.Runtime.Delete(ctx, shard, model.Ref{Tenant: req.GetTenant(), Kind: req.GetKind(), ID: id})
 		})
 	}
 	return rpc.ToStatus(deletes.Wait())

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/node/localnode"
 	nodev1 "writ/proto/writ/node/v1"
@@ -31,11 +31,11 @@ func (a *admin) clientOf(ctx context.Context, node, what string) (context.Contex
 	}
 	addr, ok := a.node.Table.Address(node)
 	if !ok {
-		return nil, nil, nil, entity.Errorf(entity.NotExecuted, "the address of node %s is not known here: see \"writ cluster status\"", node)
+		return nil, nil, nil, model.Errorf(model.NotExecuted, "the address of node %s is not known here: see \"writ cluster status\"", node)
 	}
 	conn, err := a.node.Pool.Connect(addr)
 	if err != nil {
-		return nil, nil, nil, entity.Errorf(entity.NotExecuted, "connect to node %s: %v", node, err)
+		return nil, nil, nil, model.Errorf(model.NotExecuted, "connect to node %s: %v", node, err)
 	}
 	return out, nodev1.NewAdminServiceClient(conn), func() { _ = conn.Close() }, nil
 }
@@ -44,7 +44,7 @@ func (a *admin) clientOf(ctx context.Context, node, what string) (context.Contex
 // if the call has already been forwarded.
 func (a *admin) forwardContext(ctx context.Context, node, what string) (context.Context, error) {
 	if node == "" || node == a.node.ID || len(metadata.ValueFromIncomingContext(ctx, hopHeader)) > 0 {
-		return nil, entity.Errorf(entity.NotExecuted, "%s has no leader just now: see \"writ cluster status\"", what)
+		return nil, model.Errorf(model.NotExecuted, "%s has no leader just now: see \"writ cluster status\"", what)
 	}
 	out := metadata.AppendToOutgoingContext(ctx, hopHeader, a.node.ID)
 	for _, value := range metadata.ValueFromIncomingContext(ctx, "authorization") {
@@ -92,7 +92,7 @@ func shardName(shard uint32) string { return fmt.Sprintf("shard %d", shard) }
 // address, which an operator could mistake for that of their own connection.
 func unreachable(node, what string, err error) error {
 	if st := status.Convert(err); st.Code() == codes.Unavailable && len(st.Details()) == 0 {
-		return rpc.ToStatus(entity.Errorf(entity.OutcomeUnknown, "node %s, which must answer for %s, does not respond; the operation may or may not have been carried out: see \"writ cluster status\"", node, what))
+		return rpc.ToStatus(model.Errorf(model.OutcomeUnknown, "node %s, which must answer for %s, does not respond; the operation may or may not have been carried out: see \"writ cluster status\"", node, what))
 	}
 	return err
 }

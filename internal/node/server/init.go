@@ -3,7 +3,7 @@ package server
 import (
 	"context"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -13,7 +13,7 @@ func (a *admin) Init(ctx context.Context, req *nodev1.InitRequest) (*nodev1.Init
 	select {
 	case <-a.node.Gossip.Settled(): // until then, the node could overlook a cluster
 	case <-ctx.Done():
-		return nil, rpc.ToStatus(entity.Errorf(entity.NotExecuted, "node %s is still looking for the other nodes", a.node.ID))
+		return nil, rpc.ToStatus(model.Errorf(model.NotExecuted, "node %s is still looking for the other nodes", a.node.ID))
 	}
 	founder := a.node.Formation.Founder()
 	switch {
@@ -21,7 +21,7 @@ func (a *admin) Init(ctx context.Context, req *nodev1.InitRequest) (*nodev1.Init
 		res, err := a.node.Formation.Init(ctx, req.GetDryRun())
 		return res, rpc.ToStatus(err)
 	case !a.node.Alive(founder):
-		return nil, rpc.ToStatus(entity.Errorf(entity.NotExecuted, "every initial node must answer and be empty: waiting for %s (not seen in gossip)", founder))
+		return nil, rpc.ToStatus(model.Errorf(model.NotExecuted, "every initial node must answer and be empty: waiting for %s (not seen in gossip)", founder))
 	}
 	return forwardToNode(ctx, a, founder, req, nodev1.AdminServiceClient.Init)
 }

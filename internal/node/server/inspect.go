@@ -5,8 +5,8 @@ import (
 
 	"google.golang.org/grpc"
 
-	"writ/actors/entity"
 	"writ/base/metastate"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/base/rpc"
 	"writ/persistence"
@@ -17,12 +17,12 @@ import (
 func (a *admin) Inspect(ctx context.Context, req *nodev1.InspectRequest) (*nodev1.InspectResponse, error) {
 	ref := protoref.Entity(req.GetEntity())
 	if ref.Tenant == "" || ref.Kind == "" || ref.ID == "" {
-		return nil, rpc.ToStatus(entity.Errorf(entity.Invalid, "the entity needs a tenant, kind and id"))
+		return nil, rpc.ToStatus(model.Errorf(model.Invalid, "the entity needs a tenant, kind and id"))
 	}
 	return atOwner(ctx, a, ref, func(shard uint32) (*nodev1.InspectResponse, error) { return a.inspect(ctx, shard, ref, req) })
 }
 
-func (a *admin) inspect(ctx context.Context, shard uint32, ref entity.Ref, req *nodev1.InspectRequest) (*nodev1.InspectResponse, error) {
+func (a *admin) inspect(ctx context.Context, shard uint32, ref model.Ref, req *nodev1.InspectRequest) (*nodev1.InspectResponse, error) {
 	p, leadership, err := a.leading(shard)
 	if err != nil {
 		return nil, rpc.ToStatus(err)

@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -22,7 +22,7 @@ import (
 // outcome lists only the last payee.
 type hub struct {
 	store *persistence.Store
-	ref   entity.Ref
+	ref   model.Ref
 	key   string
 	index uint64
 }
@@ -41,7 +41,7 @@ func newHub(t *testing.T, payees, waiting int) *hub {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = store.Close() })
-	h := &hub{store: store, ref: entity.Ref{Tenant: "default", Kind: "hub", ID: "h"}, key: "pay"}
+	h := &hub{store: store, ref: model.Ref{Tenant: "default", Kind: "hub", ID: "h"}, key: "pay"}
 	commit := &recordv1.Commit{
 		Entity: protoref.Of(h.ref), Mutations: []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: &recordv1.Payload{Type: "t"}}},
 		Key:     &recordv1.Key{CommandType: "t", Key: []byte(h.key), AcceptedAt: 1, ExpiresAt: int64(time.Hour), FingerprintAlgorithm: 1, Fingerprint: []byte{1}},

@@ -5,9 +5,8 @@ import (
 	"slices"
 
 	"writ/actors/apps/saga"
-	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/base/record"
 	"writ/persistence"
@@ -20,7 +19,7 @@ const maxInspected = 100
 
 // Inspect fills res with what is stored about an entity. It leaves out all payloads, which may be
 // confidential.
-func Inspect(store *persistence.Store, def *entity.Definition, ref entity.Ref, req *nodev1.InspectRequest, res *nodev1.InspectResponse) (err error) {
+func Inspect(store *persistence.Store, def *model.Definition, ref model.Ref, req *nodev1.InspectRequest, res *nodev1.InspectResponse) (err error) {
 	if res.Entity, err = store.Entity(ref); err != nil {
 		return err
 	}
@@ -70,7 +69,7 @@ func Inspect(store *persistence.Store, def *entity.Definition, ref entity.Ref, r
 // keyNames returns the command names under which to look up the idempotency key in req. A key is stored under
 // its command's name, or under the original name if the command was renamed. If req specifies no command
 // type, keyNames returns a name for every command of the kind.
-func keyNames(def *entity.Definition, req *nodev1.InspectRequest) []string {
+func keyNames(def *model.Definition, req *nodev1.InspectRequest) []string {
 	names := []string{req.GetCommandType()}
 	if def == nil {
 		return names
@@ -80,14 +79,14 @@ func keyNames(def *entity.Definition, req *nodev1.InspectRequest) []string {
 	}
 	for i, name := range names {
 		if h := def.Command(name); h != nil {
-			names[i] = entityext.Of(h).KeyName
+			names[i] = h.KeyName
 		}
 	}
 	return names
 }
 
 // findKey returns the stored record of the idempotency key that req asks about.
-func findKey(store *persistence.Store, def *entity.Definition, ref entity.Ref, req *nodev1.InspectRequest) (*recordv1.KeyRecord, error) {
+func findKey(store *persistence.Store, def *model.Definition, ref model.Ref, req *nodev1.InspectRequest) (*recordv1.KeyRecord, error) {
 	for _, name := range keyNames(def, req) {
 		if found, err := store.Key(ref, name, req.GetKey()); found != nil || err != nil {
 			return found, err
@@ -97,9 +96,9 @@ func findKey(store *persistence.Store, def *entity.Definition, ref entity.Ref, r
 }
 
 // findPending is like findKey, but looks for the timer of a pending reply.
-func findPending(store *persistence.Store, def *entity.Definition, ref entity.Ref, req *nodev1.InspectRequest) (*recordv1.Timer, error) {
+func findPending(store *persistence.Store, def *model.Definition, ref model.Ref, req *nodev1.InspectRequest) (*recordv1.Timer, error) {
 	for _, name := range keyNames(def, req) {
-		if timer, err := store.Timer(ref, entity.ReplyTimer(name, string(req.GetKey()))); timer != nil || err != nil {
+		if timer, err := store.Timer(ref, model.ReplyTimer(name, string(req.GetKey()))); timer != nil || err != nil {
 			dropPayloads(timer)
 			return timer, err
 		}
@@ -120,13 +119,13 @@ func dropPayloads(t *recordv1.Timer) {
 // inspectOutgoing adds the outgoing lanes of the entity ref to res, with the longest backlog first. If there
 // are too many, it prefers the lanes used by the command whose outcome is in res or whose chain is in req, and then
 // those with the most waiting events.
-func inspectOutgoing(store *persistence.Store, ref entity.Ref, req *nodev1.InspectRequest, res *nodev1.InspectResponse) (err error) {
-	known := map[entity.Ref]bool{}
+func inspectOutgoing(store *persistence.Store, ref model.Ref, req *nodev1.InspectRequest, res *nodev1.InspectResponse) (err error) {
+	known := map[model.Ref]bool{}
 	var named []*nodev1.InspectedLane
 	// Read the lane to each destination in the command's outcome. This needs no limit, because an outcome
 	// lists only a few destinations.
 	for _, e := range cmp.Or(res.GetKey().GetOutcome(), res.GetPending().GetReply().GetOutcome()).GetEmitted() {
-		to := entity.Ref{Tenant: ref.Tenant, Kind: e.GetKind(), ID: e.GetId()}
+		to := model.Ref{Tenant: ref.Tenant, Kind: e.GetKind(), ID: e.GetId()}
 		lane, err := store.Lane(ref, to)
 		if err != nil {
 			return err
@@ -169,7 +168,7 @@ func inspectOutgoing(store *persistence.Store, ref entity.Ref, req *nodev1.Inspe
 
 // chainLanes returns outgoing lanes of an entity whose latest event belongs to the request's chain. An entity may
 // have millions of lanes, so it reads only the first ones, and the one back to the request's source.
-func chainLanes(store *persistence.Store, ref entity.Ref, req *nodev1.InspectRequest) ([]persistence.LaneState, error) {
+func chainLanes(store *persistence.Store, ref model.Ref, req *nodev1.InspectRequest) ([]persistence.LaneState, error) {
 	if req.GetChain() == 0 {
 		return nil, nil
 	}
@@ -185,7 +184,7 @@ func chainLanes(store *persistence.Store, ref entity.Ref, req *nodev1.InspectReq
 // otherLanes returns up to limit outgoing lanes of an entity, preferring those with the most waiting events.
 // It skips the lanes whose destinations are in the given map. It holds at most two pages of lanes in memory,
 // because an entity may have millions of them.
-func otherLanes(store *persistence.Store, source entity.Ref, known map[entity.Ref]bool, limit int) (lanes []*nodev1.InspectedLane, cut bool, err error) {
+func otherLanes(store *persistence.Store, source model.Ref, known map[model.Ref]bool, limit int) (lanes []*nodev1.InspectedLane, cut bool, err error) {
 	add := func(page []persistence.LaneState) {
 		for _, l := range page {
 			if !known[l.Destination] {

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/base/metastate"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/node/localnode"
 	"writ/internal/services/schemaguard"
@@ -62,7 +62,7 @@ func (a *admin) GetSchemaHistory(ctx context.Context, req *nodev1.GetSchemaHisto
 func (a *admin) AcceptKinds(ctx context.Context, req *nodev1.AcceptKindsRequest) (*nodev1.AcceptKindsResponse, error) {
 	if node := req.GetNode(); node != a.node.ID {
 		if a.node.MetaState().GetNodes()[node] == nil {
-			return nil, rpc.ToStatus(entity.Errorf(entity.Invalid, `there is no node %q: see "writ cluster nodes"`, rpc.ShortText(node, 64)))
+			return nil, rpc.ToStatus(model.Errorf(model.Invalid, `there is no node %q: see "writ cluster nodes"`, rpc.ShortText(node, 64)))
 		}
 		return forwardToNode(ctx, a, node, req, nodev1.AdminServiceClient.AcceptKinds)
 	}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/base/record"
 	"writ/persistence"
@@ -34,7 +34,7 @@ type Lanes struct {
 	Trouble func(persistence.LaneName) string
 	// Unpurged yields the emitter and destination of each lane that has been closed for removal, but whose
 	// removal is stuck.
-	Unpurged iter.Seq2[entity.Ref, entity.Ref]
+	Unpurged iter.Seq2[model.Ref, model.Ref]
 }
 
 // List sends the lanes that match a request.

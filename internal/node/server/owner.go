@@ -3,7 +3,7 @@ package server
 import (
 	"context"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/route"
 	"writ/sharding"
@@ -23,7 +23,7 @@ func (s *Server) placedShards() (sharding.Map, error) {
 
 // atOwner finds the shard that owns an entity, and calls the given function with its number. That function
 // must return its errors as gRPC statuses.
-func atOwner[Resp any](ctx context.Context, a *admin, ref entity.Ref, answer func(shard uint32) (*Resp, error)) (*Resp, error) {
+func atOwner[Resp any](ctx context.Context, a *admin, ref model.Ref, answer func(shard uint32) (*Resp, error)) (*Resp, error) {
 	shards, err := a.node.placedShards()
 	if err != nil {
 		return nil, rpc.ToStatus(err)

@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/textutil"
 	"writ/internal/node/localnode"
 	nodev1 "writ/proto/writ/node/v1"
@@ -29,9 +29,9 @@ func Pause(s *nodev1.MetaState, req *nodev1.PauseDestinationRequest, findKinds f
 	case req.GetResume():
 		return nil
 	case d.GetKind() == "":
-		return entity.Errorf(entity.Invalid, "the destination needs a kind")
+		return model.Errorf(model.Invalid, "the destination needs a kind")
 	case len(s.GetPaused()) >= maxPaused:
-		return entity.Errorf(entity.Invalid, "%d destinations are paused, which is the maximum: pause a whole kind instead", maxPaused)
+		return model.Errorf(model.Invalid, "%d destinations are paused, which is the maximum: pause a whole kind instead", maxPaused)
 	}
 	d.Reason = textutil.Truncate(d.GetReason(), maxReason)
 	s.Paused = append(s.Paused, d)

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/shardmap"
@@ -21,7 +21,7 @@ func ask[Req, Resp any](ctx context.Context, n *Server, node string, req *Req,
 ) (*Resp, error) {
 	switch node {
 	case "":
-		return nil, entity.Errorf(entity.NotExecuted, "there is no leader just now: see \"writ cluster status\"")
+		return nil, model.Errorf(model.NotExecuted, "there is no leader just now: see \"writ cluster status\"")
 	case n.ID:
 		return here(control{n}, ctx, req)
 	}
@@ -45,7 +45,7 @@ func askLeader[Req, Resp any](ctx context.Context, n *Server, shard uint32, req 
 type control struct{ node *Server }
 
 func (c control) errNotLeading(shard uint32) error {
-	return entity.Errorf(entity.NotExecuted, "node %s does not lead shard %d", c.node.ID, shard)
+	return model.Errorf(model.NotExecuted, "node %s does not lead shard %d", c.node.ID, shard)
 }
 
 // ledStore returns a shard's store after a read barrier. It fails unless this node leads the shard.
@@ -114,7 +114,7 @@ func (c control) ReplicaStatus(ctx context.Context, req *nodev1.ReplicaStatusReq
 	}
 	r := p.Host.Replica(req.GetShard())
 	if r == nil {
-		return nil, entity.Errorf(entity.NotExecuted, "node %s holds no replica of shard %d", c.node.ID, req.GetShard())
+		return nil, model.Errorf(model.NotExecuted, "node %s holds no replica of shard %d", c.node.ID, req.GetShard())
 	}
 	st := r.Status()
 	res := &nodev1.ReplicaStatusResponse{
@@ -126,7 +126,7 @@ func (c control) ReplicaStatus(ctx context.Context, req *nodev1.ReplicaStatusReq
 	}
 	store := r.Store()
 	if store == nil {
-		return nil, entity.Errorf(entity.NotExecuted, "the replica of shard %d on node %s is %s: %s", req.GetShard(), c.node.ID, st.State, st.Reason)
+		return nil, model.Errorf(model.NotExecuted, "the replica of shard %d on node %s is %s: %s", req.GetShard(), c.node.ID, st.State, st.Reason)
 	}
 	var err error
 	res.CheckpointIndex, res.Hash, err = store.WaitCheckpoint(ctx, req.GetAudit())

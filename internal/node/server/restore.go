@@ -5,8 +5,8 @@ import (
 	"context"
 	"time"
 
-	"writ/actors/entity"
 	"writ/base/metastate"
+	"writ/base/model"
 	"writ/base/syncutil"
 	"writ/internal/node/localnode"
 	"writ/internal/services/backup/restore"
@@ -31,7 +31,7 @@ func (a *admin) checkResumable(ctx context.Context, p *localnode.Parts) error {
 		reason = cmp.Or(reason, p.UnderReplicated(s.GetShard(), len(s.GetVoters())))
 	}
 	if reason != "" {
-		return entity.Errorf(entity.NotExecuted, "%s", reason)
+		return model.Errorf(model.NotExecuted, "%s", reason)
 	}
 	return nil
 }
@@ -47,7 +47,7 @@ func (a *admin) outwaitFastClocks(ctx context.Context, p *localnode.Parts) error
 		longest = max(longest, p.Window(def.Name()))
 	}
 	if !syncutil.Sleep(ctx, metastate.Allowance(longest)) {
-		return entity.Errorf(entity.NotExecuted, "the call has ended before the cluster was resumed")
+		return model.Errorf(model.NotExecuted, "the call has ended before the cluster was resumed")
 	}
 	return a.checkResumable(ctx, p)
 }
@@ -68,7 +68,7 @@ func (a *admin) Resume(ctx context.Context, req *nodev1.ResumeRequest) (*nodev1.
 			// commands. If that time were in the future, the cluster would refuse all new commands.
 			now, err := a.node.Clocks.TrustedTime()
 			if err != nil {
-				return entity.Errorf(entity.NotExecuted, "node %s cannot set the fence time: %v", a.node.ID, err)
+				return model.Errorf(model.NotExecuted, "node %s cannot set the fence time: %v", a.node.ID, err)
 			}
 			res, err = restore.Resume(s, req, now)
 			return err

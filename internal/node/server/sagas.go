@@ -15,9 +15,8 @@ import (
 
 	"writ/actors/apps/saga"
 	"writ/actors/apps/stored"
-	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/base/record"
 	"writ/base/rpc"
@@ -81,7 +80,7 @@ func (s *Server) listSagas(store *persistence.Store, req *nodev1.ListSagasReques
 // sagaListing builds one response of ListSagas.
 type sagaListing struct {
 	store    *persistence.Store
-	registry *entity.Registry
+	registry *model.Registry
 	restore  *nodev1.Restore
 	meta     *nodev1.MetaState
 	now      time.Time
@@ -92,9 +91,9 @@ type sagaListing struct {
 }
 
 func (l *sagaListing) run() error {
-	of := entity.Ref{Tenant: l.req.GetTenant(), Kind: l.req.GetKind(), ID: l.req.GetId()}
+	of := model.Ref{Tenant: l.req.GetTenant(), Kind: l.req.GetKind(), ID: l.req.GetId()}
 	if of.Tenant == "" || of.Kind == "" || of.ID == "" {
-		of = entity.Ref{}
+		of = model.Ref{}
 	}
 	limit := limitOf(l.req.GetLimit(), sagasPerResponse, sagasPerResponse)
 	states, open := l.req.GetStates(), saga.OpenStates()
@@ -107,7 +106,7 @@ func (l *sagaListing) run() error {
 	for range readsPerResponse {
 		var page []timerAt
 		size := 0
-		next, err := l.store.TimersWhere(of, string(l.res.GetNext()), pageSagas, wanted, func(position string, ref entity.Ref, _ string, t *recordv1.Timer) {
+		next, err := l.store.TimersWhere(of, string(l.res.GetNext()), pageSagas, wanted, func(position string, ref model.Ref, _ string, t *recordv1.Timer) {
 			if size < pageSagaBytes {
 				page = append(page, timerAt{position: position, ref: ref, timer: t})
 				size += proto.Size(t)
@@ -134,14 +133,14 @@ func (l *sagaListing) run() error {
 }
 
 // add adds the saga in a timer to the response, if there is one that the request selects.
-func (l *sagaListing) add(ref entity.Ref, timer *recordv1.Timer) (err error) {
+func (l *sagaListing) add(ref model.Ref, timer *recordv1.Timer) (err error) {
 	s := timer.GetSaga()
 	if s == nil || !l.selects(ref, s) || !l.selectsCall(ref, s) {
 		return nil
 	}
 	status := saga.StatusAt(l.now, l.registry.Kind(ref.Kind), timer, l.restore, func(kind, id string) (lane *recordv1.Lane) {
 		if err == nil {
-			lane, err = l.store.Lane(ref, entity.Ref{Tenant: ref.Tenant, Kind: kind, ID: id})
+			lane, err = l.store.Lane(ref, model.Ref{Tenant: ref.Tenant, Kind: kind, ID: id})
 		}
 		return lane
 	})
@@ -168,7 +167,7 @@ func (l *sagaListing) add(ref entity.Ref, timer *recordv1.Timer) (err error) {
 	return nil
 }
 
-func (l *sagaListing) selects(ref entity.Ref, s *recordv1.Saga) bool {
+func (l *sagaListing) selects(ref model.Ref, s *recordv1.Saga) bool {
 	req := l.req
 	for _, part := range []struct{ want, have string }{
 		{req.GetTenant(), ref.Tenant}, {req.GetKind(), ref.Kind}, {req.GetId(), ref.ID}, {req.GetSaga(), s.GetId()}, {string(req.GetKey()), string(s.GetKey())},
@@ -189,7 +188,7 @@ func (l *sagaListing) selects(ref entity.Ref, s *recordv1.Saga) bool {
 
 // selectsCall reports whether a saga has the external id that the request asks for, if any. A saga stores that id only with a
 // call's answer, so it is added to a call that lacks one.
-func (l *sagaListing) selectsCall(ref entity.Ref, s *recordv1.Saga) bool {
+func (l *sagaListing) selectsCall(ref model.Ref, s *recordv1.Saga) bool {
 	want := l.req.GetExternalId()
 	if want == "" || saga.HasExternalID(s, want) {
 		return true
@@ -210,11 +209,11 @@ func (l *sagaListing) selectsStep(kind string, s *recordv1.Saga, step string) bo
 		return true
 	}
 	h := l.handler(kind, s)
-	return h != nil && entityext.OriginalName(entityext.FindStep(entityext.Of(h).Saga, l.req.GetStep())) == step
+	return h != nil && model.OriginalName(model.FindStep(h.Saga, l.req.GetStep())) == step
 }
 
 // handler returns the command of a saga, or nil if a deploy has removed it.
-func (l *sagaListing) handler(kind string, s *recordv1.Saga) *entity.Handler {
+func (l *sagaListing) handler(kind string, s *recordv1.Saga) *model.Handler {
 	if def := l.registry.Kind(kind); def != nil {
 		return def.Command(s.GetCommand())
 	}

@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
-	"writ/actors/entity"
 	"writ/actors/sink"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
@@ -53,7 +53,7 @@ func (a *admin) EraseCallReasons(ctx context.Context, req *nodev1.EraseCallReaso
 	}
 	res := &nodev1.EraseCallReasonsResponse{}
 	notAKind := func(name string) bool { return a.node.Registry.Kind(name) == nil }
-	err = eachLedger(ctx, store, notAKind, func(ref entity.Ref, ledger *sinkv1.Ledger) error {
+	err = eachLedger(ctx, store, notAKind, func(ref model.Ref, ledger *sinkv1.Ledger) error {
 		switch {
 		case !sink.HasEndedReasons(ledger) || slices.Contains(res.GetUndefinedSinks(), ref.Kind):
 			return nil

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"writ/actors/apps/definitions"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/api/auth"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -32,10 +32,10 @@ func (s *Server) checkTenantsNamed(ctx context.Context, req *nodev1.ChangeDefini
 	}
 	for _, name := range slices.Sorted(maps.Keys(req.GetSet())) {
 		if err := definitions.CheckSize(req.GetSet()[name]); err != nil {
-			return entity.Errorf(entity.Invalid, "%s %.64q: %v", definitions.Noun(req.GetClass()), name, err)
+			return model.Errorf(model.Invalid, "%s %.64q: %v", definitions.Noun(req.GetClass()), name, err)
 		}
 		if lacks(req.GetSet()[name], field) && !lacks(stored[name].GetJson(), field) {
-			return entity.Errorf(entity.Invalid, "%s %.64q names no tenant, so it would serve the tenant %q, but your token's tenant is %q: add %q: "+example+" to its definition, or name %q there if you mean that",
+			return model.Errorf(model.Invalid, "%s %.64q names no tenant, so it would serve the tenant %q, but your token's tenant is %q: add %q: "+example+" to its definition, or name %q there if you mean that",
 				definitions.Noun(req.GetClass()), name, auth.DefaultTenant, id.Tenant, field, id.Tenant, auth.DefaultTenant)
 		}
 	}

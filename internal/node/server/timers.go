@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"writ/actors"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/base/record"
 	"writ/base/rpc"
@@ -27,7 +27,7 @@ const (
 // after this timer, pass the field "position" to the store.
 type timerAt struct {
 	position string
-	ref      entity.Ref
+	ref      model.Ref
 	name     string
 	timer    *recordv1.Timer // without its payload, to keep a page small
 	bytes    uint64
@@ -40,7 +40,7 @@ func ListTimers(ctx context.Context, store *persistence.Store, req *nodev1.ListT
 	}
 	l := &timerListing{store: store, req: req, now: now, left: limitOf(req.GetLimit(), timersShown, maxListed)}
 	read := l.byTime
-	if l.entity() != (entity.Ref{}) || req.GetParkedOnly() || req.GetChain() != 0 { // a parked timer has no due time
+	if l.entity() != (model.Ref{}) || req.GetParkedOnly() || req.GetChain() != 0 { // a parked timer has no due time
 		read = l.byName
 	}
 	for more := true; more && l.left > 0; l.page = l.page[:0] {
@@ -69,14 +69,14 @@ type timerListing struct {
 }
 
 // entity returns the only entity whose timers are listed, or the zero Ref.
-func (l *timerListing) entity() entity.Ref {
+func (l *timerListing) entity() model.Ref {
 	if l.req.GetTenant() == "" || l.req.GetKind() == "" || l.req.GetId() == "" {
-		return entity.Ref{}
+		return model.Ref{}
 	}
-	return entity.Ref{Tenant: l.req.GetTenant(), Kind: l.req.GetKind(), ID: l.req.GetId()}
+	return model.Ref{Tenant: l.req.GetTenant(), Kind: l.req.GetKind(), ID: l.req.GetId()}
 }
 
-func (l *timerListing) add(position string, ref entity.Ref, name string, t *recordv1.Timer) {
+func (l *timerListing) add(position string, ref model.Ref, name string, t *recordv1.Timer) {
 	found := timerAt{position, ref, name, t, uint64(len(t.GetMessage().GetData()))}
 	if l.left > 0 && timerMatches(l.req, found, l.now) {
 		dropPayloads(t)
@@ -88,7 +88,7 @@ func (l *timerListing) add(position string, ref entity.Ref, name string, t *reco
 // byName reads a page in the order of entities and names. Only one entity's listing can include finished work.
 func (l *timerListing) byName() (more bool, err error) {
 	wanted := record.TimerRole.HoldsWork
-	if l.entity() != (entity.Ref{}) && (!l.req.GetWithoutSagas() || l.req.GetAllProblems()) {
+	if l.entity() != (model.Ref{}) && (!l.req.GetWithoutSagas() || l.req.GetAllProblems()) {
 		wanted = nil
 	}
 	l.after.Key, err = l.store.TimersWhere(l.entity(), l.after.Key, pageTimers, wanted, l.add)
@@ -147,7 +147,7 @@ type timerGroup struct {
 func countTimers(ctx context.Context, store *persistence.Store, now int64, send func(*nodev1.TimerInfo) error) (err error) {
 	groups := map[timerGroup]*nodev1.TimerInfo{}
 	var examples []*nodev1.TimerInfo
-	count := func(_ string, ref entity.Ref, name string, t *recordv1.Timer) {
+	count := func(_ string, ref model.Ref, name string, t *recordv1.Timer) {
 		g := timerGroup{
 			role: record.RoleOf(name, t), kind: ref.Kind, destination: t.GetDestination().GetKind(), message: t.GetMessage().GetType(),
 			ofSaga: t.GetReply().GetSaga() != "", isCommand: t.GetRequest().GetCommand(),
@@ -162,7 +162,7 @@ func countTimers(ctx context.Context, store *persistence.Store, now int64, send 
 	}
 	listed := func(role record.TimerRole) bool { return role.Rules().Listed }
 	for after, more := "", true; more && err == nil; more = after != "" {
-		after, err = store.TimersWhere(entity.Ref{}, after, math.MaxInt, listed, count)
+		after, err = store.TimersWhere(model.Ref{}, after, math.MaxInt, listed, count)
 		err = cmp.Or(err, ctx.Err())
 	}
 	for i := 0; i < len(examples) && err == nil; i++ {
@@ -171,8 +171,8 @@ func countTimers(ctx context.Context, store *persistence.Store, now int64, send 
 	return err
 }
 
-func ownerMatches(req *nodev1.ListTimersRequest, ref entity.Ref) bool {
-	return ref == entity.Ref{Tenant: cmp.Or(req.GetTenant(), ref.Tenant), Kind: cmp.Or(req.GetKind(), ref.Kind), ID: cmp.Or(req.GetId(), ref.ID)}
+func ownerMatches(req *nodev1.ListTimersRequest, ref model.Ref) bool {
+	return ref == model.Ref{Tenant: cmp.Or(req.GetTenant(), ref.Tenant), Kind: cmp.Or(req.GetKind(), ref.Kind), ID: cmp.Or(req.GetId(), ref.ID)}
 }
 
 func timerMatches(req *nodev1.ListTimersRequest, t timerAt, now int64) bool {

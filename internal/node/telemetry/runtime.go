@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"writ/actors"
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 // runtimeMetrics implements actors.Metrics. Label values come from fixed lists, never from a request.
@@ -89,7 +89,7 @@ func newRuntimeMetrics(registry *prometheus.Registry, pending prometheus.Histogr
 // Prometheus would not see the first increment as an increase.
 func initialLabels(name actors.Counter) []string {
 	if name == actors.Refused || name == actors.ClientRefused {
-		return []string{string(entity.NotExecuted), string(entity.Overloaded), string(entity.OutcomeUnknown), string(entity.KeyReused), string(entity.Expired)}
+		return []string{string(model.NotExecuted), string(model.Overloaded), string(model.OutcomeUnknown), string(model.KeyReused), string(model.Expired)}
 	}
 	if name == actors.RepliesCompleted {
 		return []string{actors.ReplyByHandler, actors.ReplyByDeadline, actors.ReplyByDeletion}

@@ -16,7 +16,7 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	oteltrace "go.opentelemetry.io/otel/trace"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/observe"
 )
 
@@ -152,7 +152,7 @@ func (s span) Set(attrs ...slog.Attr) { s.otel.SetAttributes(otelAttrs(attrs)...
 func (s span) End(err error) {
 	if err != nil {
 		s.otel.SetStatus(codes.Error, text(err.Error()))
-		if reason := entity.ReasonOf(err); reason != "" {
+		if reason := model.ReasonOf(err); reason != "" {
 			s.otel.SetAttributes(attribute.String("writ.reason", string(reason)))
 		}
 	}

@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -44,7 +44,7 @@ func dropOne(log *nodev1.AuditLog, refused bool, budget int) bool {
 	counts, oldest := map[call]int{}, map[call]int{}
 	var busiest call
 	for i, o := range log.GetOrders() {
-		if reason := entity.Reason(o.GetOutcome()); refused != (reason == entity.Denied || reason == entity.Unauthenticated) {
+		if reason := model.Reason(o.GetOutcome()); refused != (reason == model.Denied || reason == model.Unauthenticated) {
 			continue
 		}
 		budget -= proto.Size(o)

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/apps/journal"
-	"writ/actors/entity"
 	"writ/base/format"
+	"writ/base/model"
 	"writ/base/protoref"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
@@ -50,7 +50,7 @@ var errUnproven = errors.New("no consistent cut was found among the available lo
 // step identifies one of the two stages in an event's life that other log entries can depend on: the emitter
 // assigns the event a sequence number, or the destination applies the event.
 type step struct {
-	source, destination entity.Ref
+	source, destination model.Ref
 	sequence            uint64
 	applied             bool // false for the stage in which the emitter numbers the event
 }
@@ -144,7 +144,7 @@ func (c *causes) add(shard int, e *nodev1.LogEntry) error {
 				return fmt.Errorf("the ledger of %v: %w", self, err)
 			}
 			for _, call := range append(ledger.GetPending(), ledger.GetEnded()...) {
-				need(step{entity.Ref{Tenant: self.Tenant, Kind: call.GetSourceKind(), ID: call.GetSourceId()}, self, call.GetLaneSequence(), false})
+				need(step{model.Ref{Tenant: self.Tenant, Kind: call.GetSourceKind(), ID: call.GetSourceId()}, self, call.GetLaneSequence(), false})
 			}
 		}
 	}
@@ -162,8 +162,8 @@ func (c *causes) add(shard int, e *nodev1.LogEntry) error {
 func (c *causes) addSwitches(at position, commit *recordv1.Commit) error {
 	self := protoref.Entity(commit.GetEntity())
 	stepOf := func(kind string, revision uint32, switched bool) step {
-		ledger := entity.Ref{Tenant: self.Tenant, Kind: journal.LedgerKind}
-		return step{entity.Ref{Tenant: self.Tenant, Kind: kind}, ledger, uint64(revision), switched}
+		ledger := model.Ref{Tenant: self.Tenant, Kind: journal.LedgerKind}
+		return step{model.Ref{Tenant: self.Tenant, Kind: kind}, ledger, uint64(revision), switched}
 	}
 	for _, m := range commit.GetMutations() {
 		ledger, header := &journalv1.Ledger{}, &journalv1.Header{}

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence"
 	"writ/sharding"
 )
@@ -18,7 +18,7 @@ import (
 // decides what to do about the findings.
 func TestShardThatFailsItsAuditIsStillUnpacked(t *testing.T) {
 	t.Parallel()
-	path, alice := ShardPath(t.TempDir(), 0), entity.Ref{Tenant: "t", Kind: "k", ID: "alice"}
+	path, alice := ShardPath(t.TempDir(), 0), model.Ref{Tenant: "t", Kind: "k", ID: "alice"}
 	store, err := persistence.Create(persistence.Config{
 		Path: path, ClusterID: "c", Range: sharding.Range{Last: math.MaxUint64}, Epoch: 1, Generation: 1, GenerationWidth: time.Hour,
 	})

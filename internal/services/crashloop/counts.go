@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"writ/actors"
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -176,7 +176,7 @@ func (j *Journal) Forget(ctx context.Context, what string) (forgotten int, err e
 	}
 	j.mu.Unlock()
 	if err := errors.Join(j.save(), j.share(ctx)); err != nil {
-		return 0, entity.Errorf(entity.OutcomeUnknown,
+		return 0, model.Errorf(model.OutcomeUnknown,
 			"node %s has forgotten it but could not store that, and may remember it when it starts: %v", j.node, err)
 	}
 	j.log.Info("crashes are forgotten", slog.Int("count", forgotten), slog.String("what", what))

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -21,7 +21,7 @@ const (
 
 // WindowOf returns how long a kind's keys are remembered. It uses the first of these that is set: the
 // contract's window for that kind, the window in the kind's definition, and the contract's default.
-func WindowOf(c *nodev1.Contract, def *entity.Definition) time.Duration {
+func WindowOf(c *nodev1.Contract, def *model.Definition) time.Duration {
 	if d := c.GetWindowByKind()[def.Name()]; d > 0 {
 		return time.Duration(d)
 	}
@@ -32,7 +32,7 @@ func WindowOf(c *nodev1.Contract, def *entity.Definition) time.Duration {
 }
 
 // Windows returns the idempotency window of each registered kind, by the kind's name.
-func Windows(c *nodev1.Contract, registry *entity.Registry) map[string]time.Duration {
+func Windows(c *nodev1.Contract, registry *model.Registry) map[string]time.Duration {
 	all := map[string]time.Duration{}
 	for _, kind := range registry.Kinds() {
 		if def := registry.Kind(kind); def != nil { // a deploy may have just removed it
@@ -44,7 +44,7 @@ func Windows(c *nodev1.Contract, registry *entity.Registry) map[string]time.Dura
 
 // CheckContract reports every inconsistency in a contract, such as a window that is shorter than the retry
 // horizon.
-func CheckContract(c *nodev1.Contract, registry *entity.Registry) error {
+func CheckContract(c *nodev1.Contract, registry *model.Registry) error {
 	var errs []error
 	horizon := time.Duration(c.GetRetryHorizon())
 	if window := time.Duration(c.GetWindow()); window < MinWindow {
@@ -54,7 +54,7 @@ func CheckContract(c *nodev1.Contract, registry *entity.Registry) error {
 	}
 	for _, kind := range slices.Sorted(maps.Keys(c.GetWindowByKind())) {
 		_, err := registry.Find(kind)
-		if unknown, ok := errors.AsType[*entity.Error](err); ok {
+		if unknown, ok := errors.AsType[*model.Error](err); ok {
 			errs = append(errs, fmt.Errorf("the contract has a window for a kind that this node lacks: %s", unknown.Message))
 		}
 	}
@@ -71,7 +71,7 @@ func CheckContract(c *nodev1.Contract, registry *entity.Registry) error {
 // CheckAmended validates a new or changed contract, with stricter rules than [CheckContract]. The extra rules
 // cannot be in CheckContract, because that function also checks stored contracts, and a new rule there would
 // stop the nodes of a running cluster.
-func CheckAmended(c *nodev1.Contract, registry *entity.Registry) error {
+func CheckAmended(c *nodev1.Contract, registry *model.Registry) error {
 	errs := []error{CheckContract(c, registry)}
 	if d := time.Duration(c.GetRetryHorizon()); d < 0 {
 		errs = append(errs, fmt.Errorf("retry horizon is %v: it must not be negative", d))

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/account"
-	"writ/actors/entity"
 	"writ/actors/sink"
+	"writ/base/model"
 	"writ/internal/services/verify"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -215,7 +215,7 @@ func TestContractIsChecked(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	registry, err := entity.NewRegistry(account.Kinds()...)
+	registry, err := model.NewRegistry(account.Kinds()...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,9 +12,8 @@ import (
 	"writ/actors/apps/definitions"
 	"writ/actors/apps/manifest"
 	"writ/actors/apps/schema"
-	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/internal/services/guarantee"
 	"writ/internal/services/readers"
 	"writ/internal/services/source"
@@ -25,14 +24,14 @@ import (
 type definitionCheck struct {
 	Cluster
 	program string
-	next    *entity.Registry
+	next    *model.Registry
 	sources *source.Sources
 	of      nodev1.Definition_Class
 	class   definitions.Class
 	changes []schema.Change
 }
 
-func (c Cluster) definitions(program string, next *entity.Registry) []schema.Change {
+func (c Cluster) definitions(program string, next *model.Registry) []schema.Change {
 	state, noSecrets := func() *nodev1.MetaState { return c.State }, definitions.Secrets("")
 	sinks := sink.NewSet(sink.Config{Registry: next, Connectors: c.Connectors, Secrets: noSecrets, State: state, Clock: time.Now})
 	defer sinks.Close()
@@ -136,15 +135,14 @@ func (c *definitionCheck) invalid(was, is *nodev1.DefinitionInfo) {
 func (c *definitionCheck) users(info *nodev1.DefinitionInfo) []string {
 	named, users := kindsIn(effective(info)), map[string]bool{}
 	for def := range c.next.All() {
-		kind := entityext.Of(def)
-		if slices.Contains(named, def.Name()) || c.of == nodev1.Definition_SINK && calls(kind, info.GetName()) {
-			users[schema.ProgramName(kind.App)] = true
+		if slices.Contains(named, def.Name()) || c.of == nodev1.Definition_SINK && calls(def, info.GetName()) {
+			users[schema.ProgramName(def.App)] = true
 		}
 	}
 	return slices.Sorted(maps.Keys(users))
 }
 
-func calls(kind *entityext.Kind, name string) bool {
+func calls(kind *model.Definition, name string) bool {
 	for request := range kind.SinkReplies {
 		if request.Sink == name {
 			return true

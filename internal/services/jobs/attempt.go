@@ -16,8 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/textutil"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -122,7 +121,7 @@ func (r *runner) attempt(ctx context.Context, s *nodev1.StoredJob, t *nodev1.Job
 			return result{calls: calls - 1}
 		}
 		res, err := r.call(ctx, s.GetJob(), t)
-		if entity.ReasonOf(err) == entity.Expired && untouched(s, t) { // the next attempt gets a new issued_at
+		if model.ReasonOf(err) == model.Expired && untouched(s, t) { // the next attempt gets a new issued_at
 			return result{message: err.Error(), calls: calls - 1}
 		}
 		if err != nil {
@@ -174,7 +173,7 @@ func decided(res *writv1.SubmitResponse, calls int) result {
 	if details := rejection.GetDetails(); len(details) > 0 {
 		_ = proto.UnmarshalOptions{Merge: true}.Unmarshal(details[0].GetValue(), info) // the runtime has encoded it
 	}
-	if entity.Unfinished(info.GetReason()) {
+	if model.Unfinished(info.GetReason()) {
 		return result{outcome: outcomeUnknown, reason: info.GetReason(), message: rejection.GetMessage(), calls: calls}
 	}
 	return result{outcome: outcomeRejected, reason: info.GetReason(), message: rejection.GetMessage(), calls: calls}
@@ -183,12 +182,12 @@ func decided(res *writv1.SubmitResponse, calls int) result {
 // refused returns the result of an attempt that failed with err. If a deploy, a failover or waiting can fix
 // the error, the result has no outcome, so the entity is tried again.
 func refused(err error, calls int) result {
-	e, ok := errors.AsType[*entity.Error](err)
+	e, ok := errors.AsType[*model.Error](err)
 	switch {
 	case !ok:
-	case e.Details[entity.PendingUntil] != "":
-		return result{outcome: outcomeUnknown, reason: "REPLY_PENDING", message: "the command has begun, and its reply is pending until " + e.Details[entity.PendingUntil] + " at the latest", calls: calls}
-	case e.Details[entityext.Unconvertible] != "":
+	case e.Details[model.PendingUntil] != "":
+		return result{outcome: outcomeUnknown, reason: "REPLY_PENDING", message: "the command has begun, and its reply is pending until " + e.Details[model.PendingUntil] + " at the latest", calls: calls}
+	case e.Details[model.Unconvertible] != "":
 		// The entity's state cannot be read, so the job gives up on this entity. This happens only in a job
 		// that rewrites entities, or in a dry run. A job that sends real commands retries instead, because an
 		// earlier attempt may have executed the command on a node whose binary could read the state.
@@ -196,18 +195,18 @@ func refused(err error, calls int) result {
 	// KeyReused cannot come from another client, because only this job uses the idempotency key. It means
 	// that an earlier attempt has a stored outcome, and that a deploy has since changed the command's
 	// fingerprint.
-	case e.Reason == entity.Expired, e.Reason == entity.KeyReused:
+	case e.Reason == model.Expired, e.Reason == model.KeyReused:
 		return result{outcome: outcomeUnknown, reason: string(e.Reason), message: e.Message, calls: calls}
-	case e.Reason == entity.HandlerPanic, e.Reason == entity.TooLarge, e.Reason == entity.Cancelled, invalidByHandler(e):
+	case e.Reason == model.HandlerPanic, e.Reason == model.TooLarge, e.Reason == model.Cancelled, invalidByHandler(e):
 		return result{outcome: outcomeFailed, reason: string(e.Reason), message: e.Message, calls: calls}
 	}
-	notExecuted := []entity.Reason{entity.NotExecuted, entity.Overloaded, entity.NotYet, entity.Invalid}
-	return result{message: err.Error(), calls: calls - 1, inDoubt: !slices.Contains(notExecuted, entity.ReasonOf(err))}
+	notExecuted := []model.Reason{model.NotExecuted, model.Overloaded, model.NotYet, model.Invalid}
+	return result{message: err.Error(), calls: calls - 1, inDoubt: !slices.Contains(notExecuted, model.ReasonOf(err))}
 }
 
 // invalidByHandler reports whether an error comes from Context.Invalid. Other INVALID errors say that a node
 // does not know the kind or the command, which the rest of a deploy may change.
-func invalidByHandler(e *entity.Error) bool {
-	return e.Reason == entity.Invalid &&
-		slices.ContainsFunc(slices.Collect(maps.Keys(e.Details)), func(name string) bool { return strings.HasPrefix(name, entity.FieldDetail) })
+func invalidByHandler(e *model.Error) bool {
+	return e.Reason == model.Invalid &&
+		slices.ContainsFunc(slices.Collect(maps.Keys(e.Details)), func(name string) bool { return strings.HasPrefix(name, model.FieldDetail) })
 }

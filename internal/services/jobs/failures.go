@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -48,13 +49,13 @@ func (r record) retryPage() {
 	}
 	job, key := r.GetJob(), pageKey(r.key, r.GetFirstPage())
 	page, _ := failurePages.Get(r.c, key)
-	taken := map[entity.Ref]bool{}
+	taken := map[model.Ref]bool{}
 	for _, p := range page.GetFailures() {
 		r.Targets = append(r.Targets, &nodev1.JobTarget{Tenant: p.GetTenant(), Id: p.GetId(), IssuedAt: p.GetIssuedAt(), InDoubt: p.GetIssuedAt() != 0})
 		*counter(job.GetCounts(), p.GetOutcome())--
-		taken[entity.Ref{Tenant: p.GetTenant(), ID: p.GetId()}] = true
+		taken[model.Ref{Tenant: p.GetTenant(), ID: p.GetId()}] = true
 	}
-	job.Problems = slices.DeleteFunc(job.GetProblems(), func(p *nodev1.JobProblem) bool { return taken[entity.Ref{Tenant: p.GetTenant(), ID: p.GetId()}] })
+	job.Problems = slices.DeleteFunc(job.GetProblems(), func(p *nodev1.JobProblem) bool { return taken[model.Ref{Tenant: p.GetTenant(), ID: p.GetId()}] })
 	r.grow(-proto.Size(page))
 	r.FirstPage++
 	failurePages.Delete(r.c, key)

@@ -18,14 +18,14 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 const (
 	// KindName is the kind of the entity that stores the jobs. It is also the name of that entity's tenant.
 	// The entity has a tenant of its own, so that removing a customer's tenant cannot delete it.
-	KindName = entityext.JobsKind
+	KindName = model.JobsKind
 
 	maxUnfinished = 16
 	// A finished job is remembered for minRemembered or its kind's window, and for as long as it is among the
@@ -48,11 +48,11 @@ const (
 )
 
 // Ref returns the name of the entity that stores the jobs.
-func Ref() entity.Ref { return entity.Ref{Tenant: KindName, Kind: KindName, ID: "all"} }
+func Ref() model.Ref { return model.Ref{Tenant: KindName, Kind: KindName, ID: "all"} }
 
 // Kind returns the kind of the entity that stores the jobs. Its commands need no idempotency keys, because
 // repeating them has no effect.
-func Kind(options ...entity.KindOption) entity.Definer {
+func Kind(options ...entity.KindOption) model.Definer {
 	k := kindName.Kind(options...)
 	entity.Handle(k, start, entity.AtLeastOnce())
 	entity.Handle(k, change, entity.AtLeastOnce())
@@ -160,14 +160,14 @@ func start(c *entity.Context, all *nodev1.JobList, s *nodev1.StoredJob) (*nodev1
 	switch existing, ok := open(c, all, key); {
 	case !ok:
 	case !proto.Equal(existing.GetJob().GetSpec(), spec):
-		return nil, c.Reject(entity.AlreadyExists, "NAME_TAKEN", "another job has the name %s: choose a new name", spec.GetName())
+		return nil, c.Reject(model.AlreadyExists, "NAME_TAKEN", "another job has the name %s: choose a new name", spec.GetName())
 	case spec.GetRemoveTenant() && Finished(existing.GetJob()): // the tenant may have new entities
 		existing.forget(0) // a removal has no pages
 	default:
 		return existing.StoredJob, nil
 	}
 	if other := overlapping(c, all, spec); other != nil {
-		return nil, c.Reject(entity.AlreadyExists, "NAME_TAKEN",
+		return nil, c.Reject(model.AlreadyExists, "NAME_TAKEN",
 			"a job for all tenants cannot share its name with another job, and tenant %q has a job %s: check which entities that one has reached", other.GetTenant(), spec.GetName())
 	}
 	if err := checkRoom(c, all); err != nil {
@@ -175,7 +175,7 @@ func start(c *entity.Context, all *nodev1.JobList, s *nodev1.StoredJob) (*nodev1
 	}
 	forgetExpired(c, all)
 	if full(all) {
-		return nil, c.Reject(entity.FailedPrecondition, "TOO_MANY_JOBS", `the cluster remembers %d jobs with %d MiB, and cannot forget one yet: wait, or use "writ jobs forget" `+
+		return nil, c.Reject(model.FailedPrecondition, "TOO_MANY_JOBS", `the cluster remembers %d jobs with %d MiB, and cannot forget one yet: wait, or use "writ jobs forget" `+
 			"on jobs that nobody will start again", len(all.GetFinished()), all.GetBytes()>>20)
 	}
 	now, r := timestamppb.New(c.Time()), record{s, key, c, all}
@@ -204,7 +204,7 @@ func checkRoom(c *entity.Context, all *nodev1.JobList) error {
 	if len(all.GetUnfinished()) < maxUnfinished {
 		return nil
 	}
-	return c.Reject(entity.FailedPrecondition, "TOO_MANY_JOBS", `%d jobs are unfinished: wait for one, or cancel it with "writ jobs cancel"`, maxUnfinished)
+	return c.Reject(model.FailedPrecondition, "TOO_MANY_JOBS", `%d jobs are unfinished: wait for one, or cancel it with "writ jobs cancel"`, maxUnfinished)
 }
 
 // Refusal returns why a job's state does not allow an action. The reason is empty if it does.
@@ -224,12 +224,12 @@ func Refusal(job *nodev1.Job, action nodev1.ChangeJobRequest_Action) (reason, me
 func change(c *entity.Context, all *nodev1.JobList, req *nodev1.ChangeJobRequest) (*nodev1.StoredJob, error) {
 	r, ok := open(c, all, keyOf(req.GetTenant(), req.GetName()))
 	if !ok {
-		return nil, c.Reject(entity.NotFound, "NO_JOB", "%s", errNoJob(req.GetTenant(), req.GetName()).Message)
+		return nil, c.Reject(model.NotFound, "NO_JOB", "%s", errNoJob(req.GetTenant(), req.GetName()).Message)
 	}
 	job, action := r.GetJob(), req.GetAction()
 	before := job.GetState()
 	if reason, message := Refusal(job, action); reason != "" {
-		return nil, c.Reject(entity.FailedPrecondition, reason, "%s", message)
+		return nil, c.Reject(model.FailedPrecondition, reason, "%s", message)
 	}
 	switch {
 	case action == nodev1.ChangeJobRequest_FORGET:
@@ -398,6 +398,6 @@ func NewestFirst(a, b *nodev1.Job) int {
 	return b.GetStartedAt().AsTime().Compare(a.GetStartedAt().AsTime())
 }
 
-func errNoJob(tenant, name string) *entity.Error {
-	return entity.Errorf(entity.Invalid, `tenant %.64q has no job %.64q: "writ jobs list" shows the jobs and their tenants`, tenant, name)
+func errNoJob(tenant, name string) *model.Error {
+	return model.Errorf(model.Invalid, `tenant %.64q has no job %.64q: "writ jobs list" shows the jobs and their tenants`, tenant, name)
 }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -24,7 +25,7 @@ type store struct {
 
 func newStore(t *testing.T) store {
 	t.Helper()
-	return store{t, entity.NewContext(Ref(), entity.Ref{}, time.Unix(1000, 0)), &nodev1.JobList{}}
+	return store{t, (*entity.Context)(model.NewRun(Ref(), entity.Ref{}, time.Unix(1000, 0))), &nodev1.JobList{}}
 }
 
 func (s store) start(name string) (*nodev1.StoredJob, error) {

@@ -3,7 +3,7 @@ package jobs
 import (
 	"context"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -21,11 +21,11 @@ const (
 // of an entity empty unless the job covers all tenants.
 type lister struct {
 	// given is the last entity that page has returned. If the stored job has not taken it, the lister starts over.
-	given entity.Ref
+	given model.Ref
 	// ahead holds the entities that are listed, but not given yet.
-	ahead []entity.Ref
+	ahead []model.Ref
 	// cursor is where the next list begins, and tenantEnded is set if its tenant has no further entities.
-	cursor      entity.Ref
+	cursor      model.Ref
 	tenantEnded bool
 	// tenants holds the tenants that follow the cursor's.
 	tenants []*nodev1.GroupsPart_Group
@@ -36,7 +36,7 @@ type lister struct {
 func (l *lister) page(ctx context.Context, catalog Catalog, s *nodev1.StoredJob, size int) (*nodev1.JobPage, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	if at := (entity.Ref{Tenant: s.GetAfterTenant(), ID: s.GetAfter()}); at != l.given {
+	if at := (model.Ref{Tenant: s.GetAfterTenant(), ID: s.GetAfter()}); at != l.given {
 		*l = lister{given: at, cursor: at}
 	}
 	for lists := 0; len(l.ahead) < size && !l.ended && lists < pageLists; lists++ {
@@ -93,7 +93,7 @@ func (l *lister) chooseTenant(ctx context.Context, catalog Catalog, kind string)
 	}
 	l.ended = len(l.tenants) == 0
 	if !l.ended {
-		l.cursor, l.tenantEnded, l.tenants = entity.Ref{Tenant: l.tenants[0].GetTenant()}, false, l.tenants[1:]
+		l.cursor, l.tenantEnded, l.tenants = model.Ref{Tenant: l.tenants[0].GetTenant()}, false, l.tenants[1:]
 	}
 	return nil
 }

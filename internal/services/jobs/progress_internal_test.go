@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -103,7 +103,7 @@ func (endlessCatalog) Groups(context.Context, string) (*nodev1.GroupsPart, error
 }
 
 func TestRemovalOfATenantInUseFails(t *testing.T) {
-	find := func(string) (*entity.Definition, error) { return &entity.Definition{}, nil }
+	find := func(string) (*model.Definition, error) { return &model.Definition{}, nil }
 	r := &runner{Service: New(Config{
 		Meta: func() *nodev1.MetaState { return nil }, DiskCapped: func() bool { return false },
 		Catalog: endlessCatalog{}, Find: find,

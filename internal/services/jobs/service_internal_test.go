@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -19,7 +19,7 @@ import (
 func TestAStartingNodeDoesNotDenyThatAJobExists(t *testing.T) {
 	s := New(Config{Meta: func() *nodev1.MetaState { return nil }})
 	_, err := s.Change(t.Context(), &nodev1.ChangeJobRequest{Tenant: "acme", Name: "fees", Action: nodev1.ChangeJobRequest_PAUSE})
-	if entity.ReasonOf(err) != entity.NotExecuted {
+	if model.ReasonOf(err) != model.NotExecuted {
 		t.Errorf("got %v, want a refusal that can be retried", err)
 	}
 }

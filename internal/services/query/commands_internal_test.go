@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -15,10 +15,10 @@ import (
 
 // command stores a key. With a reason it is a rejection, which gives the entity no state.
 func (s *splitting) command(id, key string, at int64, reason string) {
-	ref := entity.Ref{Tenant: "t", Kind: "memo", ID: id}
+	ref := model.Ref{Tenant: "t", Kind: "memo", ID: id}
 	commit := &recordv1.Commit{
 		Entity: protoref.Of(ref), BaseVersion: s.versions[id],
-		Key:     &recordv1.Key{CommandType: "c", Key: []byte(key), FingerprintAlgorithm: entity.FingerprintAlgorithm, Fingerprint: []byte("f"), AcceptedAt: at, ExpiresAt: int64(time.Hour)},
+		Key:     &recordv1.Key{CommandType: "c", Key: []byte(key), FingerprintAlgorithm: model.FingerprintAlgorithm, Fingerprint: []byte("f"), AcceptedAt: at, ExpiresAt: int64(time.Hour)},
 		Outcome: &recordv1.Outcome{Decision: recordv1.Outcome_REJECTED, Reason: reason, Version: s.versions[id] + 1},
 	}
 	if reason == "" {
@@ -35,7 +35,7 @@ func TestSearchForCommands(t *testing.T) {
 	s.command("a", "k1", 10, "")
 	s.command("a", "k2", 20, "NO")
 	s.command("a", "\xff", 20, "")
-	s.command("b", "k1", 30, entity.ReplyTimeout)
+	s.command("b", "k1", 30, model.ReplyTimeout)
 	s.command("never-created", "k1", 40, "NO")
 	s.command("z-last-of-them-all", "k3", 50, "")
 	all := []string{"a k2 rejected", "a \xff executed", "a k1 executed", "b k1 unknown", "never-created k1 rejected", "z-last-of-them-all k3 executed"}
@@ -81,7 +81,7 @@ func TestSearchForCommands(t *testing.T) {
 		"no outcome": {Kind: "memo", Outcome: "failed"}, "period is empty": {Kind: "memo", Since: 2, Until: 1},
 		"another search": {Kind: "memo", PageToken: "x"}, "not registered": {Kind: "nemo"},
 	} {
-		if _, err := s.FindCommands(t.Context(), req); entity.ReasonOf(err) == "" || !strings.Contains(err.Error(), want) {
+		if _, err := s.FindCommands(t.Context(), req); model.ReasonOf(err) == "" || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v: got %v, want %q", req, err, want)
 		}
 	}

@@ -11,8 +11,7 @@ import (
 	"slices"
 	"sync"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/system"
 	"writ/base/task"
 )
@@ -116,8 +115,8 @@ func (s *Service) RunComparisons(ctx context.Context, dir, build string, alike f
 }
 
 // mayComputeIndexes reports whether a kind, which may be nil, is compiled and has indexes. A worker's kind has no functions.
-func mayComputeIndexes(def *entity.Definition) bool {
-	return def != nil && entityext.Of(def).App == "" && len(def.Indexes()) > 0
+func mayComputeIndexes(def *model.Definition) bool {
+	return def != nil && def.App == "" && len(def.Indexes()) > 0
 }
 
 // compare corrects one page of entities.

@@ -5,7 +5,7 @@ import (
 	"context"
 	"slices"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/record"
 	"writ/internal/api/route"
 	"writ/persistence"
@@ -90,7 +90,7 @@ func searchGroups(store *persistence.Store, tenant string, req *nodev1.SearchGro
 
 // eventsWaiting reports whether a shard holds an undelivered event of a tenant.
 func eventsWaiting(store *persistence.Store, among persistence.Which, tenant string) (bool, error) {
-	first := entity.Ref{Tenant: tenant} // without a destination, the search would begin with the shard's first tenant
+	first := model.Ref{Tenant: tenant} // without a destination, the search would begin with the shard's first tenant
 	for after := (persistence.LaneName{Source: first, Destination: first}); ; {
 		open, err := store.LanesOf(among, after, 1)
 		if len(open) == 0 || open[0].Source.Tenant != tenant {

@@ -3,7 +3,7 @@ package query
 import (
 	"context"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -17,7 +17,7 @@ func (s *Service) IDs(ctx context.Context, tenant string, sel *writv1.Selection,
 	}
 	at := &nodev1.ListPlace{Id: after}
 	if after != "" && sel.Value != nil {
-		at.Value = entity.IndexValue(sel.GetValue())
+		at.Value = model.IndexValue(sel.GetValue())
 	}
 	for at != nil && len(ids) == 0 {
 		shards, err := s.shards()

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"writ/actors/apps/journal"
-	"writ/actors/entity"
 	"writ/base/fieldtype"
+	"writ/base/model"
 	"writ/internal/api/route"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -44,7 +44,7 @@ func (s *Service) List(ctx context.Context, tenant string, req *writv1.ListReque
 	list := &nodev1.SearchList{Selection: sel, After: &nodev1.ListPlace{}, States: req.GetStates(), Limit: size, Bytes: uint32(s.bytes)}
 	scope := scopeOf("list", tenant, sel.GetKind(), sel.GetPrefix(), sel.GetIndex(), sel.GetValue(), sel.GetFrom(), sel.GetTo())
 	if token := req.GetPageToken(); token != "" && !scope.read(token, list.GetAfter()) {
-		return nil, entity.Errorf(entity.Invalid, "the page token is invalid or belongs to another list: pass it unchanged, with the same selection")
+		return nil, model.Errorf(model.Invalid, "the page token is invalid or belongs to another list: pass it unchanged, with the same selection")
 	}
 	parts, all, err := s.gather(ctx, tenant, shards, req.GetConsistency(), list)
 	if err != nil {
@@ -86,7 +86,7 @@ func (s *Service) gather(ctx context.Context, tenant string, shards sharding.Map
 	}
 	list.Selection = proto.CloneOf(list.GetSelection())
 	if list.Selection.Value != nil {
-		list.Selection.Value = new(entity.IndexValue(list.GetSelection().GetValue()))
+		list.Selection.Value = new(model.IndexValue(list.GetSelection().GetValue()))
 	}
 	leader := consistency != writv1.Consistency_STALE
 	parts, err = s.askNodes(ctx, tenant, shards, leader, list)
@@ -178,10 +178,10 @@ func (s *Service) part(ctx context.Context, held *reservation, req *nodev1.Searc
 }
 
 func incomplete(sel *writv1.Selection, unindexed, failed uint64) error {
-	e := entity.Errorf(entity.NotExecuted, "index %q of kind %q is being built and still lacks %d entities: make sure that all nodes declare it and retry, or ask for a partial answer",
+	e := model.Errorf(model.NotExecuted, "index %q of kind %q is being built and still lacks %d entities: make sure that all nodes declare it and retry, or ask for a partial answer",
 		sel.GetIndex(), sel.GetKind(), unindexed).Retry(250 * time.Millisecond)
 	if failed > 0 {
-		e = entity.Errorf(entity.HandlerPanic, "the function of index %q of kind %q has failed for %d entities, see the nodes' logs: fix it, or ask for a partial answer",
+		e = model.Errorf(model.HandlerPanic, "the function of index %q of kind %q has failed for %d entities, see the nodes' logs: fix it, or ask for a partial answer",
 			sel.GetIndex(), sel.GetKind(), failed)
 	}
 	return e.With("unindexed", strconv.FormatUint(unindexed, 10))
@@ -208,14 +208,14 @@ func (s *Service) checkSelection(sel *writv1.Selection) (uint32, error) {
 		problem = "the value is empty, and an index leaves such entities out: give one, or ask for any value"
 	case sel.GetDeleted():
 		problem = "deleted entities are in no index: list them without one"
-	case max(len(sel.GetFrom()), len(sel.GetTo())) > entity.IndexOrderBytes:
-		problem = "from and to have at most " + strconv.Itoa(entity.IndexOrderBytes) + " bytes"
+	case max(len(sel.GetFrom()), len(sel.GetTo())) > model.IndexOrderBytes:
+		problem = "from and to have at most " + strconv.Itoa(model.IndexOrderBytes) + " bytes"
 	case sel.GetTo() != "" && sel.GetFrom() > sel.GetTo():
 		problem = "from is greater than to: values are compared as text, so write numbers with leading zeros"
 	default:
 		return def.IndexRevision(sel.GetIndex())
 	}
-	return 0, entity.Errorf(entity.Invalid, "%s", problem)
+	return 0, model.Errorf(model.Invalid, "%s", problem)
 }
 
 // merge combines the shards' responses into one sorted page. If a shard's response was truncated, the page

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"writ/actors/apps/journal"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/task"
 	"writ/persistence"
 	journalv1 "writ/proto/writ/journal/v1"
@@ -173,8 +173,8 @@ func (r *round) maintain(ctx context.Context, b backlog, p *progress, page []per
 	for i, at := range page {
 		wg.Go(func() {
 			var err error
-			moved[i], err = r.cfg.Maintain(asking, b.shard, entity.Ref{Tenant: b.tenant, Kind: b.kind, ID: at.ID}, work)
-			if entity.ReasonOf(err) == "" && asking.Err() == nil {
+			moved[i], err = r.cfg.Maintain(asking, b.shard, model.Ref{Tenant: b.tenant, Kind: b.kind, ID: at.ID}, work)
+			if model.ReasonOf(err) == "" && asking.Err() == nil {
 				stuck[i] = err
 			}
 		})

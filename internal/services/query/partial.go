@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"writ/actors/entity"
 	"writ/base/fieldtype"
+	"writ/base/model"
 	"writ/base/task"
 	"writ/persistence"
 	writv1 "writ/proto/writ/v1"
@@ -121,6 +121,6 @@ func (s *Service) upgraded(kind string, entities []*writv1.Entity) []*writv1.Ent
 	return entities
 }
 
-func stateOf(def *entity.Definition, e *writv1.Entity) (proto.Message, error) {
+func stateOf(def *model.Definition, e *writv1.Entity) (proto.Message, error) {
 	return def.DecodeState(e.GetState().GetTypeUrl()[len(typePrefix):], e.GetState().GetValue())
 }

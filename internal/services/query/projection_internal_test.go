@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"writ/actors/apps/journal"
-	"writ/actors/entity"
+	"writ/base/model"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -14,7 +14,7 @@ import (
 
 func TestStatusOfAReadModel(t *testing.T) {
 	t.Parallel()
-	registry, err := entity.NewRegistry(readmodel.Kinds(1)...)
+	registry, err := model.NewRegistry(readmodel.Kinds(1)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,7 +46,7 @@ func TestStatusOfAReadModel(t *testing.T) {
 // A forced recovery has taken the ledger from before revision 3 served, and the binary has revision 1.
 func TestStatusWithALedgerThatLostASwitch(t *testing.T) {
 	t.Parallel()
-	registry, err := entity.NewRegistry(readmodel.Kinds(1)...)
+	registry, err := model.NewRegistry(readmodel.Kinds(1)...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"writ/actors/apps/journal"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence"
 )
 
@@ -17,7 +17,7 @@ func TestRoundSkipsAKindThatHasLostItsPlan(t *testing.T) {
 }
 
 func TestRemovedReadModelIsNeitherAdvancedNorBlocked(t *testing.T) {
-	registry, err := entity.NewRegistry()
+	registry, err := model.NewRegistry()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"writ/actors/apps/journal"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/task"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -24,7 +24,7 @@ type scan struct {
 	store *persistence.Store
 	// at is the last entity that was counted. If its tables are only partly counted, entry is the key at which to
 	// resume, and seen lists the pairs of table and message type that have been counted.
-	at      entity.Ref
+	at      model.Ref
 	entry   string
 	seen    []string
 	scanned int
@@ -48,16 +48,16 @@ type scannedEntity struct {
 }
 
 func scanFrom(store *persistence.Store, from *nodev1.UsagePlace) *scan {
-	return &scan{store: store, at: entity.Ref{Tenant: from.GetTenant(), Kind: from.GetKind(), ID: from.GetId()}, entry: string(from.GetEntry()), seen: from.GetSeen()}
+	return &scan{store: store, at: model.Ref{Tenant: from.GetTenant(), Kind: from.GetKind(), ID: from.GetId()}, entry: string(from.GetEntry()), seen: from.GetSeen()}
 }
 
 // run counts the next entities, of only one kind unless that is empty. It returns the position of the next step,
 // or nil at the end of the shard.
 func (s *scan) run(only string, c counter) (*nodev1.UsagePlace, error) {
-	order := func(a, b entity.Ref) int { return cmp.Or(cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Kind, b.Kind)) }
-	var kinds []entity.Ref
+	order := func(a, b model.Ref) int { return cmp.Or(cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Kind, b.Kind)) }
+	var kinds []model.Ref
 	for stats := range s.store.AllIndexStats {
-		if kind := (entity.Ref{Tenant: stats.Tenant, Kind: stats.Kind}); order(kind, s.at) >= 0 && (only == "" || only == kind.Kind) {
+		if kind := (model.Ref{Tenant: stats.Tenant, Kind: stats.Kind}); order(kind, s.at) >= 0 && (only == "" || only == kind.Kind) {
 			kinds = append(kinds, kind)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 
 	"writ/actors/apps/journal"
 	"writ/actors/apps/schema"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/api/route"
 	"writ/persistence"
 	journalv1 "writ/proto/writ/journal/v1"
@@ -125,7 +125,7 @@ func (s *storedScan) entity(e scannedEntity) error {
 	}
 	kind := s.found.kind(s.at.Kind)
 	kind.States[e.message]++
-	all := journal.Reader(func(from, to string) (*entity.Entry, error) {
+	all := journal.Reader(func(from, to string) (*model.Entry, error) {
 		s.scanned++
 		return s.store.FirstEntry(s.at, from, to)
 	})
@@ -156,7 +156,7 @@ func (s *storedScan) entity(e scannedEntity) error {
 
 // countTables adds an entity's tables to its kind's counts. It reads only the first entry of each table, to
 // learn the message type. It leaves out the tables in except.
-func countTables(kind *nodev1.KindStorage, tables entity.Entries, except []string) error {
+func countTables(kind *nodev1.KindStorage, tables model.Entries, except []string) error {
 	from := "\x00"
 	for range maxCountedTables + 1 {
 		e, err := tables.First(from, journal.Hidden)
@@ -180,8 +180,8 @@ func (s *storedScan) ledger(data []byte) error {
 	if err := proto.Unmarshal(data, ledger); err != nil {
 		return err
 	}
-	for model, revision := range ledger.GetServing() {
-		kind := s.found.kind(model)
+	for name, revision := range ledger.GetServing() {
+		kind := s.found.kind(name)
 		kind.ServingRevision = max(kind.GetServingRevision(), revision)
 	}
 	for key, losses := range ledger.GetJournals() {

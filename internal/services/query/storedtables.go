@@ -3,8 +3,6 @@ package query
 import (
 	"maps"
 	"slices"
-
-	"writ/base/entityext"
 )
 
 // upgradedTables returns the sorted names of the kind's tables that are declared with entity.UpgradeTable.
@@ -14,7 +12,7 @@ func (s *Service) upgradedTables(kind string) []string {
 	if def == nil {
 		return nil
 	}
-	return slices.Sorted(maps.Keys(entityext.Of(def).TableUpgrades))
+	return slices.Sorted(maps.Keys(def.TableUpgrades))
 }
 
 // tables records which message types are stored in the tables of the entity being scanned. It covers

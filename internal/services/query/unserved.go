@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"writ/actors/apps/journal"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -65,11 +65,11 @@ func (s *Service) checkServing(ctx context.Context, m journal.Model) error {
 		parts, err = s.census(ctx, m)
 	}
 	if err != nil {
-		return entity.Errorf(entity.NotExecuted, "cannot tell whether read model %q serves: %v", m.Kind, err)
+		return model.Errorf(model.NotExecuted, "cannot tell whether read model %q serves: %v", m.Kind, err)
 	}
 	def := s.cfg.Registry.Kind(m.Kind)
 	if journal.Newest(def) == nil {
-		return entity.Errorf(entity.NotExecuted, "a deploy has just removed read model %q", m.Kind)
+		return model.Errorf(model.NotExecuted, "a deploy has just removed read model %q", m.Kind)
 	}
 	p := projectionStatus(def, ledger, parts)
 	// A shard's leader reports revision 0 if its binary lacks the read model. The status p then lacks that
@@ -90,9 +90,9 @@ func errUnserved(p *writv1.Projection) error {
 	if reason == "" {
 		reason = fmt.Sprintf("revision %d is being built, and %d entities are left: retry", p.GetRevision(), p.GetBehind())
 	}
-	e := entity.Errorf(entity.NotExecuted, "read model %q does not serve yet: %s", p.GetKind(), reason).Retry(journal.RetryUnserved)
+	e := model.Errorf(model.NotExecuted, "read model %q does not serve yet: %s", p.GetKind(), reason).Retry(journal.RetryUnserved)
 	if p.GetState() == writv1.Projection_STUCK || p.GetState() == writv1.Projection_INCOMPLETE {
-		e = entity.Errorf(entity.HandlerPanic, "read model %q cannot serve: %s", p.GetKind(), reason)
+		e = model.Errorf(model.HandlerPanic, "read model %q cannot serve: %s", p.GetKind(), reason)
 	}
 	return e.With("projection", p.GetState().String())
 }

@@ -3,7 +3,7 @@ package query
 import (
 	"context"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/api/route"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -87,7 +87,7 @@ func (s *usageScan) tables() (done bool, err error) {
 		if s.scanned >= maxScanned {
 			return false, nil
 		}
-		e, err := s.store.FirstEntry(s.at, s.entry, entity.EntriesEnd)
+		e, err := s.store.FirstEntry(s.at, s.entry, model.EntriesEnd)
 		if err != nil {
 			return false, err
 		}

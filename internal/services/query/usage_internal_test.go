@@ -11,8 +11,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/base/format"
+	"writ/base/model"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -61,7 +61,7 @@ func TestUsageCountsEverythingOnce(t *testing.T) {
 	put("a table", "a", "x", maxScanned+10, false)
 	put("a table", "a", "y", 1, false)
 	pieces := 0
-	registry, err := entity.NewRegistry()
+	registry, err := model.NewRegistry()
 	must(err)
 	service := New(Config{
 		Registry:  registry,

@@ -12,8 +12,8 @@ import (
 	"writ/actors/apps/journal"
 	"writ/actors/apps/saga"
 	"writ/actors/apps/schema"
-	"writ/actors/entity"
 	"writ/base/fieldtype"
+	"writ/base/model"
 	"writ/base/record"
 	"writ/internal/api/route"
 	"writ/persistence"
@@ -48,7 +48,7 @@ func (s *Service) checkValues(ctx context.Context, shards sharding.Map, req *nod
 func checkPart(store *persistence.Store, req *nodev1.SearchStored) (*nodev1.StoredPart, *scan, error) {
 	messages, err := schema.Messages(req.GetRequest().GetDescriptors())
 	if err != nil {
-		return nil, nil, entity.Errorf(entity.Invalid, "%.256v", err)
+		return nil, nil, model.Errorf(model.Invalid, "%.256v", err)
 	}
 	values := &valueScan{scanFrom(store, req.GetAfter()), messages, &nodev1.BadValues{}}
 	next, err := values.run(req.GetRequest().GetKind(), values)
@@ -111,7 +111,7 @@ func (s *valueScan) nextEntry() error {
 func (s *valueScan) nextTimers() error {
 	after := strings.TrimPrefix(s.entry, inTimers)
 	s.entry = ""
-	next, err := s.store.TimersWhere(s.at, after, timersAtOnce, record.TimerRole.HoldsWork, func(_ string, _ entity.Ref, name string, t *recordv1.Timer) {
+	next, err := s.store.TimersWhere(s.at, after, timersAtOnce, record.TimerRole.HoldsWork, func(_ string, _ model.Ref, name string, t *recordv1.Timer) {
 		if record.RoleOf(name, t) != record.Schedule { // a deploy replaces those
 			s.check("timer", name, t.GetMessage().GetType(), t.GetMessage().GetData())
 		}

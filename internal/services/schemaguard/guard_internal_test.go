@@ -14,7 +14,6 @@ import (
 	"writ/actors/apps/manifest"
 	"writ/actors/apps/schema"
 	"writ/actors/entity"
-	"writ/base/entityext"
 	"writ/base/format"
 	nodev1 "writ/proto/writ/node/v1"
 	testingv1 "writ/test/proto/writ/testing/v1"
@@ -32,9 +31,9 @@ func start(t *testing.T, state *nodev1.MetaState, acceptAll bool, kind entity.De
 
 func startAs(t *testing.T, node string, state *nodev1.MetaState, acceptAll bool, kind entity.Definer) *Guard {
 	t.Helper()
-	entityext.Of(kind.Definition()).App = "a" // only an app's messages need not be linked
+	kind.Definition().App = "a" // only an app's messages need not be linked
 	registry, err := entity.NewRegistry(kind)
-	entityext.Of(kind.Definition()).App = schema.Compiled
+	kind.Definition().App = schema.Compiled
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/record"
 	"writ/base/syncutil"
 	"writ/connectors"
@@ -27,7 +27,7 @@ const (
 	settleWait, settlePoll = 5 * time.Second, 50 * time.Millisecond
 )
 
-func invalid(err error) error { return entity.Errorf(entity.Invalid, "%v", err) }
+func invalid(err error) error { return model.Errorf(model.Invalid, "%v", err) }
 
 // Status returns a source's progress and one page of its problems.
 func (s *Sources) Status(ctx context.Context, req *sourcev1.StatusRequest) (*sourcev1.StatusResponse, error) {
@@ -58,7 +58,7 @@ func (s *Sources) Status(ctx context.Context, req *sourcev1.StatusRequest) (*sou
 // Before format 4, problems were stored in separate entities called pages. A timer migrates them into the
 // intake. The migration may not have finished yet, for example while a restored cluster is paused, so this
 // method also reads the pages.
-func (s *Sources) listed(ctx context.Context, intake entity.Ref, in *sourcev1.Intake, from uint64) ([]*sourcev1.Problem, error) {
+func (s *Sources) listed(ctx context.Context, intake model.Ref, in *sourcev1.Intake, from uint64) ([]*sourcev1.Problem, error) {
 	list := in.GetList()
 	if list == nil {
 		return s.readPages(ctx, intake, firstListed(in, from), problemCount(in))
@@ -84,27 +84,27 @@ func (s *Sources) listed(ctx context.Context, intake entity.Ref, in *sourcev1.In
 	return s.readProblems(ctx, intake, &sourcev1.ListProblems{From: from})
 }
 
-func (s *Sources) readProblems(ctx context.Context, intake entity.Ref, query *sourcev1.ListProblems) ([]*sourcev1.Problem, error) {
+func (s *Sources) readProblems(ctx context.Context, intake model.Ref, query *sourcev1.ListProblems) ([]*sourcev1.Problem, error) {
 	list := &sourcev1.Problems{}
 	err := s.read(ctx, intake, writv1.Consistency_LINEARIZABLE, query, list)
 	return list.GetProblems(), err
 }
 
 // readProblem returns the problem with the given number, including the original record that caused it.
-func (s *Sources) readProblem(ctx context.Context, intake entity.Ref, number uint64) (*sourcev1.Problem, error) {
+func (s *Sources) readProblem(ctx context.Context, intake model.Ref, number uint64) (*sourcev1.Problem, error) {
 	list, err := s.readProblems(ctx, intake, &sourcev1.ListProblems{From: number, Whole: true})
 	if err != nil {
 		return nil, err
 	}
 	if len(list) == 0 {
-		return nil, entity.Errorf(entity.Invalid, "source %s has no problem %d: it may have expired or been forgotten", intake.ID, number)
+		return nil, model.Errorf(model.Invalid, "source %s has no problem %d: it may have expired or been forgotten", intake.ID, number)
 	}
 	return list[0], nil
 }
 
-func (s *Sources) readPages(ctx context.Context, intake entity.Ref, next, last uint64) (problems []*sourcev1.Problem, err error) {
+func (s *Sources) readPages(ctx context.Context, intake model.Ref, next, last uint64) (problems []*sourcev1.Problem, err error) {
 	for next <= last && len(problems) < pageSize {
-		page, ref := &sourcev1.Problems{}, entity.Ref{Tenant: intake.Tenant, Kind: problemsKind, ID: pageID(intake.ID, (next-1)/pageSize)}
+		page, ref := &sourcev1.Problems{}, model.Ref{Tenant: intake.Tenant, Kind: problemsKind, ID: pageID(intake.ID, (next-1)/pageSize)}
 		if err := s.read(ctx, ref, writv1.Consistency_LINEARIZABLE, nil, page); err != nil {
 			return nil, err
 		}
@@ -131,9 +131,9 @@ func (s *Sources) Retry(ctx context.Context, req *sourcev1.RetryRequest) (*sourc
 	case err != nil:
 		return nil, invalid(err)
 	case n == 0 || n > maxNumbers:
-		return nil, entity.Errorf(entity.Invalid, "give the numbers of 1 to %d problems", maxNumbers)
+		return nil, model.Errorf(model.Invalid, "give the numbers of 1 to %d problems", maxNumbers)
 	case state.GetSources()[req.GetName()].GetPaused():
-		return nil, entity.Errorf(entity.Invalid, "source %s is paused: resume it first", req.GetName())
+		return nil, model.Errorf(model.Invalid, "source %s is paused: resume it first", req.GetName())
 	}
 	for _, number := range req.GetNumbers() { // check all first, so that a wrong number changes nothing
 		if _, err := s.readProblem(ctx, d.intake, number); err != nil {
@@ -145,7 +145,7 @@ func (s *Sources) Retry(ctx context.Context, req *sourcev1.RetryRequest) (*sourc
 		if err == nil && isOpen(p) && p.GetRetryable() && (req.GetRepeatUnknown() || !OutcomeUnknown(p)) {
 			err = s.retry(ctx, d, p)
 		}
-		if _, overtaken := errors.AsType[*entity.Rejection](err); err != nil && !overtaken {
+		if _, overtaken := errors.AsType[*model.Rejection](err); err != nil && !overtaken {
 			return nil, err
 		}
 	}
@@ -198,9 +198,9 @@ func (s *Sources) Forget(ctx context.Context, req *sourcev1.ForgetRequest) (*sou
 	case state == nil:
 		return nil, errStarting()
 	case req.GetAll() == (n > 0) || n > maxNumbers:
-		return nil, entity.Errorf(entity.Invalid, "give the numbers of 1 to %d problems, or ask for all", maxNumbers)
+		return nil, model.Errorf(model.Invalid, "give the numbers of 1 to %d problems, or ask for all", maxNumbers)
 	}
-	intake, defined := entity.Ref{Tenant: cmp.Or(req.GetTenant(), auth.DefaultTenant), Kind: intakeKind, ID: req.GetName()}, state.GetSources()[req.GetName()] != nil
+	intake, defined := model.Ref{Tenant: cmp.Or(req.GetTenant(), auth.DefaultTenant), Kind: intakeKind, ID: req.GetName()}, state.GetSources()[req.GetName()] != nil
 	if defined && req.GetTenant() == "" {
 		d, _ := s.definition(state, req.GetName())
 		intake = d.intake
@@ -210,7 +210,7 @@ func (s *Sources) Forget(ctx context.Context, req *sourcev1.ForgetRequest) (*sou
 	case err != nil:
 		return nil, err
 	case problemCount(in) == 0 && !defined:
-		return nil, entity.Errorf(entity.Invalid, "source %.64q is not defined, and tenant %.64q has no problems of such a source", req.GetName(), intake.Tenant)
+		return nil, model.Errorf(model.Invalid, "source %.64q is not defined, and tenant %.64q has no problems of such a source", req.GetName(), intake.Tenant)
 	}
 	forget := &sourcev1.Forget{Retention: cmp.Or(in.GetRetention(), s.retention(settings{})), Numbers: req.GetNumbers(), All: req.GetAll()}
 	for _, number := range req.GetNumbers() {
@@ -230,7 +230,7 @@ func (s *Sources) Forget(ctx context.Context, req *sourcev1.ForgetRequest) (*sou
 
 // awaitForgotten waits until the intake has carried out a request to forget all of a source's problems. The
 // intake deletes a long list of problems in several steps, driven by its timer.
-func (s *Sources) awaitForgotten(ctx context.Context, intake entity.Ref) error {
+func (s *Sources) awaitForgotten(ctx context.Context, intake model.Ref) error {
 	for deadline := time.Now().Add(callTimeout); ; {
 		in, err := s.readIntake(ctx, intake)
 		if err != nil {
@@ -241,7 +241,7 @@ func (s *Sources) awaitForgotten(ctx context.Context, intake entity.Ref) error {
 			return err
 		}
 		if time.Now().After(deadline) || !syncutil.Sleep(ctx, settlePoll) {
-			return entity.Errorf(entity.OutcomeUnknown, "the problems are still being deleted in the background: repeat the command to wait for that")
+			return model.Errorf(model.OutcomeUnknown, "the problems are still being deleted in the background: repeat the command to wait for that")
 		}
 	}
 }
@@ -259,28 +259,28 @@ func (s *Sources) Seek(ctx context.Context, req *sourcev1.SeekRequest) (*sourcev
 	case err != nil:
 		return nil, invalid(err)
 	case d.reader == nil:
-		return nil, entity.Errorf(entity.Invalid, "source %s takes webhooks, so it has no position", name)
+		return nil, model.Errorf(model.Invalid, "source %s takes webhooks, so it has no position", name)
 	}
 	in, err := s.readIntake(ctx, d.intake)
 	if err != nil {
 		return nil, err
 	}
 	if in.GetFailure() == "" && !state.GetSources()[name].GetPaused() {
-		return nil, entity.Errorf(entity.Invalid, `source %s is reading: run "writ sources pause %[1]s" first`, name)
+		return nil, model.Errorf(model.Invalid, `source %s is reading: run "writ sources pause %[1]s" first`, name)
 	}
 	res := &sourcev1.SeekResponse{Before: in.GetPositions(), After: map[string]string{}, Done: req.GetConfirmed()}
 	batch := &sourcev1.Batch{After: in.GetBatches()}
 	if to != "current" {
 		seeking := connectors.WithStopped(withRestore(ctx, state, in), record.SourceStopped(in))
 		if batch.Positions, err = d.reader.Seek(seeking, in.GetPositions(), to); err != nil {
-			return nil, entity.Errorf(entity.Invalid, "source %s cannot continue at %.100q: %v", name, to, err)
+			return nil, model.Errorf(model.Invalid, "source %s cannot continue at %.100q: %v", name, to, err)
 		}
 	}
 	maps.Copy(res.After, in.GetPositions())
 	maps.Copy(res.After, batch.GetPositions())
 	maps.DeleteFunc(res.After, func(_, position string) bool { return position == "" })
 	if err := d.reader.Verify(ctx, res.GetAfter()); err != nil {
-		return nil, entity.Errorf(entity.Invalid, "source %s cannot continue at %.100q: %v", name, to, err)
+		return nil, model.Errorf(model.Invalid, "source %s cannot continue at %.100q: %v", name, to, err)
 	}
 	if counter, ok := d.reader.(connectors.SeekCounter); ok && to != "current" {
 		countSeek(ctx, counter, res)
@@ -288,8 +288,8 @@ func (s *Sources) Seek(ctx context.Context, req *sourcev1.SeekRequest) (*sourcev
 	if req.GetConfirmed() {
 		err = s.submit(ctx, d.intake, batch, nil)
 	}
-	if _, overtaken := errors.AsType[*entity.Rejection](err); overtaken {
-		err = entity.Errorf(entity.NotExecuted, "source %s has moved meanwhile: try again", name)
+	if _, overtaken := errors.AsType[*model.Rejection](err); overtaken {
+		err = model.Errorf(model.NotExecuted, "source %s has moved meanwhile: try again", name)
 	}
 	return res, err
 }

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"writ/actors/apps/definitions"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/connectors"
 	"writ/connectors/webhook"
 )
@@ -21,7 +21,7 @@ func (s *Sources) Declarations() definitions.Declarations { return s.cfg.Registr
 
 // checkDeclarations validates the settings and routes that kinds declare for sources in code. It does not
 // report missing settings, because the operator's definition may supply them.
-func (r Readers) checkDeclarations(registry *entity.Registry) error {
+func (r Readers) checkDeclarations(registry *model.Registry) error {
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(registry.Sources())) {
 		if err := r.checkDeclaration(registry, registry.Sources()[name]); err != nil {
@@ -31,7 +31,7 @@ func (r Readers) checkDeclarations(registry *entity.Registry) error {
 	return errors.Join(errs...)
 }
 
-func (r Readers) checkDeclaration(registry *entity.Registry, text string) error {
+func (r Readers) checkDeclaration(registry *model.Registry, text string) error {
 	var given settings
 	if err := connectors.Decode([]byte(text), &given); err != nil {
 		return err
@@ -54,7 +54,7 @@ func (r Readers) checkDeclaration(registry *entity.Registry, text string) error 
 }
 
 // Misfits describes the routes of a source whose commands would refuse every record. The definition may be incomplete.
-func Misfits(registry *entity.Registry, definition string) (all []string) {
+func Misfits(registry *model.Registry, definition string) (all []string) {
 	var given struct {
 		Routes map[string]json.RawMessage `json:"routes"`
 	}

@@ -15,8 +15,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"writ/actors/apps/definitions"
-	"writ/actors/entity"
 	"writ/base/format"
+	"writ/base/model"
 	"writ/connectors"
 	"writ/connectors/webhook"
 	"writ/internal/api/auth"
@@ -35,7 +35,7 @@ type definition struct {
 	// legacy is set if the definition's "version" is 1, so that the defaults of earlier releases apply. See
 	// legacy.go.
 	legacy    bool
-	intake    entity.Ref
+	intake    model.Ref
 	typeAt    location
 	routes    map[string][]*route // by record type; the list is empty for a type that is ignored
 	retention *sourcev1.Retention
@@ -69,7 +69,7 @@ func (s *Sources) parse(state *nodev1.MetaState, name, text string) (*definition
 	}
 	err := connectors.Decode([]byte(text), &given)
 	d := &definition{
-		text: text, legacy: given.Version == 1, intake: entity.Ref{Tenant: given.Tenant, Kind: intakeKind, ID: name},
+		text: text, legacy: given.Version == 1, intake: model.Ref{Tenant: given.Tenant, Kind: intakeKind, ID: name},
 		typeAt: given.Type, routes: map[string][]*route{}, retention: s.retention(given),
 	}
 	switch t := given.Tenant; {
@@ -133,7 +133,7 @@ func (d *definition) open(given settings, readers Readers, secrets connectors.Se
 	return err
 }
 
-func (d *definition) addRoutes(recordType string, text []byte, key []location, registry *entity.Registry) error {
+func (d *definition) addRoutes(recordType string, text []byte, key []location, registry *model.Registry) error {
 	routes, err := parseRoutes(text, registry, d.legacy)
 	if err != nil {
 		return err
@@ -142,7 +142,7 @@ func (d *definition) addRoutes(recordType string, text []byte, key []location, r
 		return errors.New(`write one type exactly, or "*" for all others`)
 	}
 	for _, r := range routes {
-		if r.def.Command(r.Command).Admit(entity.Caller{Source: d.intake.ID}) != nil {
+		if r.def.Command(r.Command).Admit(model.Caller{Source: d.intake.ID}) != nil {
 			return fmt.Errorf(`"command": %s is private: to let this source send it, declare it with entity.Private(%q)`, r.Command, d.intake.ID)
 		}
 		if r.Key == nil {

@@ -8,10 +8,9 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/base/commandjson"
-	"writ/base/entityext"
 	"writ/base/fieldtype"
+	"writ/base/model"
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
@@ -19,46 +18,46 @@ import (
 // destination entity. If the handler rejects the command or finds a field invalid, execute reports that to
 // the source's intake as a problem. An error that a deploy could fix, such as an unknown command, parks the
 // lane instead, as it does for any event.
-func execute(def *entity.Definition, c *entity.Context, state, event proto.Message) error {
+func execute(def *model.Definition, c *model.Run, state, event proto.Message) error {
 	carried := event.(*sourcev1.Command)
 	if c.Source().Kind != intakeKind {
-		return c.Reject(entity.PermissionDenied, "NO_SOURCE", "only sources send commands as events")
+		return model.Reject(model.PermissionDenied, "NO_SOURCE", "only sources send commands as events")
 	}
 	name := string(carried.GetCommand().MessageName())
 	h := def.Command(name)
 	if h == nil {
-		return c.Reject(entity.NotFound, "UNKNOWN_COMMAND", "this node does not know the command %s", name)
+		return model.Reject(model.NotFound, "UNKNOWN_COMMAND", "this node does not know the command %s", name)
 	}
 	// Decode into the handler's own message type instead of looking the type up by name. The command may have
 	// been sent under a former name, for which this binary has no type.
 	command := h.Type.New().Interface()
 	if err := proto.Unmarshal(carried.GetCommand().GetValue(), command); err != nil {
-		return c.Reject(entity.NotFound, "UNKNOWN_COMMAND", "this node cannot decode the command %s", name)
+		return model.Reject(model.NotFound, "UNKNOWN_COMMAND", "this node cannot decode the command %s", name)
 	}
-	if path, found := entity.DropReserved(command); found {
-		switch known, err := entityext.Of(c).DropRemoved(def.Name(), command); {
+	if path, found := model.DropReserved(command); found {
+		switch known, err := c.Env().DropRemoved(def.Name(), command); {
 		case err != nil:
 			c.Abort(err)
 			return err
 		case !known:
-			return c.Reject(entity.NotFound, "UNKNOWN_COMMAND", "this node does not know the field %s of %s", path, name)
+			return model.Reject(model.NotFound, "UNKNOWN_COMMAND", "this node does not know the field %s of %s", path, name)
 		}
 	}
-	from := entity.Caller{Source: c.Source().ID}
+	from := model.Caller{Source: c.Source().ID}
 	if err := h.Admit(from); err != nil {
-		return c.Reject(entity.PermissionDenied, "PRIVATE_COMMAND", "source %s may not send the private command %s", from.Source, name)
+		return model.Reject(model.PermissionDenied, "PRIVATE_COMMAND", "source %s may not send the private command %s", from.Source, name)
 	}
 	c.SetCaller(&from)
 	var err error
 	for _, v := range fieldtype.CheckInput(command) {
-		err = errors.Join(err, c.Invalid(v.Path, "%s", v.Problem))
+		err = errors.Join(err, &model.FieldError{Field: v.Path, Problem: v.Problem})
 	}
 	if err == nil {
 		err = c.Try(h, state, command)
 	}
-	intake := entity.To(intakeKind, c.Source().ID)
-	switch rejection, isRejection := errors.AsType[*entity.Rejection](err); {
-	case len(entity.Fields(err)) > 0:
+	intake := model.To(intakeKind, c.Source().ID)
+	switch rejection, isRejection := errors.AsType[*model.Rejection](err); {
+	case len(model.Fields(err)) > 0:
 		c.Emit(intake, refusal(carried, err))
 	case isRejection:
 		c.Emit(intake, rejected(carried, rejection))
@@ -73,7 +72,7 @@ func execute(def *entity.Definition, c *entity.Context, state, event proto.Messa
 
 // concluded returns the event that tells a source's intake how one of its commands ended, or nil if the
 // intake need not know. Pass a nil rejection if the command was executed.
-func concluded(event proto.Message, rejection *entity.Rejection) proto.Message {
+func concluded(event proto.Message, rejection *model.Rejection) proto.Message {
 	switch carried := event.(*sourcev1.Command); {
 	case rejection != nil:
 		return rejected(carried, rejection)
@@ -83,7 +82,7 @@ func concluded(event proto.Message, rejection *entity.Rejection) proto.Message {
 	return nil
 }
 
-func rejected(c *sourcev1.Command, rejection *entity.Rejection) *sourcev1.Problem {
+func rejected(c *sourcev1.Command, rejection *model.Rejection) *sourcev1.Problem {
 	why := error(rejection)
 	if details := rejection.Details(); details != nil {
 		why = fmt.Errorf("%w %s", why, strings.TrimPrefix(fmt.Sprintf("%q", details), "map"))

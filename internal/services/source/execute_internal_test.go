@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
+	"writ/base/model"
 	accountv1 "writ/proto/writ/account/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 )
@@ -26,7 +27,7 @@ func TestRejectedCommandLeavesNothing(t *testing.T) {
 	})
 	command, _ := anypb.New(&accountv1.Deposit{})
 	intake := entity.Ref{Kind: intakeKind, ID: "in"}
-	c, s := entity.NewContext(entity.Ref{}, intake, time.Now()), &accountv1.Balance{AmountMinor: 7}
+	c, s := model.NewRun(entity.Ref{}, intake, time.Now()), &accountv1.Balance{AmountMinor: 7}
 	err := execute(k.Definition(), c, s, &sourcev1.Command{Command: command})
 	if err != nil || s.GetAmountMinor() != 7 || c.Deleted() || len(c.Timers())+len(c.Entries())+len(c.Logged()) > 0 || len(c.Emitted()) != 1 {
 		t.Fatalf("%v: state %v, context %+v", err, s, c)
@@ -46,7 +47,7 @@ func TestInvalidCommandIsListedAndAnEarlyOneWaits(t *testing.T) {
 		return nil, c.Invalid("currency", "is empty")
 	})
 	command, _ := anypb.New(&accountv1.Deposit{})
-	c, carried := entity.NewContext(entity.Ref{}, entity.Ref{Kind: intakeKind, ID: "in"}, time.Now()), &sourcev1.Command{Command: command}
+	c, carried := model.NewRun(entity.Ref{}, entity.Ref{Kind: intakeKind, ID: "in"}, time.Now()), &sourcev1.Command{Command: command}
 	if err := execute(k.Definition(), c, &accountv1.Balance{}, carried); entity.ReasonOf(err) != entity.NotYet {
 		t.Error(err)
 	}
@@ -73,7 +74,7 @@ func TestPrivateCommandIsForItsSource(t *testing.T) {
 		intake := entity.Ref{Kind: intakeKind, ID: name}
 		d := &definition{intake: intake, routes: map[string][]*route{}}
 		defined := d.addRoutes(anyType, []byte("{"+deposit+"}"), nil, registry)
-		executed := execute(k.Definition(), entity.NewContext(entity.Ref{}, intake, time.Now()), &accountv1.Balance{}, &sourcev1.Command{Command: command})
+		executed := execute(k.Definition(), model.NewRun(entity.Ref{}, intake, time.Now()), &accountv1.Balance{}, &sourcev1.Command{Command: command})
 		if (defined == nil) != allowed || (executed == nil) != allowed {
 			t.Errorf("source %s: defined with %v, executed with %v", name, defined, executed)
 		}

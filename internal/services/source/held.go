@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
+	"writ/base/model"
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
@@ -75,7 +76,7 @@ func (in *intake) hold(h *sourcev1.Hold) error {
 		held.UpdatedAt = in.now()
 	}
 	heldTable.Put(in.c, key, held)
-	in.c.SetTimer(heldTimer(held.GetIdentity()), entity.Timer{At: held.GetUpdatedAt().AsTime().Add(holdTime), Command: listing(in.GetRetention(), held)})
+	in.c.SetTimer(heldTimer(held.GetIdentity()), model.Timer{At: held.GetUpdatedAt().AsTime().Add(holdTime), Command: listing(in.GetRetention(), held)})
 	return nil
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"writ/actors/apps/journal"
 	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/services/jobs"
 	sourcev1 "writ/proto/writ/source/v1"
 )
@@ -19,12 +20,12 @@ import (
 // That entity is called the intake, and its id is the source's name.
 const intakeKind = "writ.intake"
 
-// NewRegistry calls [entity.NewRegistry], and adds the kinds that sources and batch jobs need. It also makes every kind
+// NewRegistry calls [model.NewRegistry], and adds the kinds that sources and batch jobs need. It also makes every kind
 // handle the event that carries a source's command. The readers check the sources that kinds declare.
-func (r Readers) NewRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
+func (r Readers) NewRegistry(kinds ...model.Definer) (*model.Registry, error) {
 	// Give the internal kinds a long idempotency window, one year. The shortest window of any kind limits how
 	// much clock skew the cluster tolerates, and these kinds should not lower that limit.
-	options := []entity.KindOption{entity.Internal(), entity.Window(365 * 24 * time.Hour)}
+	options := []entity.KindOption{model.Internal(), entity.Window(365 * 24 * time.Hour)}
 	k := entity.NewKind[*sourcev1.Intake](intakeKind, options...)
 	entity.Handle(k, command((*intake).takeBatch), entity.AtLeastOnce())
 	entity.Handle(k, command((*intake).retried), entity.AtLeastOnce())
@@ -38,7 +39,7 @@ func (r Readers) NewRegistry(kinds ...entity.Definer) (*entity.Registry, error) 
 	entity.On(k, event((*intake).takePage))
 	entity.NewQuery[*sourcev1.ListProblems, *sourcev1.Problems](entity.Name[*sourcev1.Intake](intakeKind)).Read(k, listProblems)
 	entity.NewQuery[*sourcev1.ListHeld, *sourcev1.Problems](entity.Name[*sourcev1.Intake](intakeKind)).Read(k, listHeld)
-	registry, err := entity.NewRegistry(append(slices.Clip(journal.WithLedger(kinds)), k, pageKind(options), jobs.Kind(options...))...)
+	registry, err := model.NewRegistry(append(slices.Clip(journal.WithLedger(kinds)), k, pageKind(options), jobs.Kind(options...))...)
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +90,7 @@ func (in *intake) now() *timestamppb.Timestamp { return timestamppb.New(in.c.Tim
 // could expire.
 func (in *intake) takeBatch(b *sourcev1.Batch) error {
 	if b.GetAfter() != in.GetBatches() {
-		return in.c.Reject(entity.FailedPrecondition, "OVERTAKEN", "the batch follows number %d, but %d were taken", b.GetAfter(), in.GetBatches())
+		return in.c.Reject(model.FailedPrecondition, "OVERTAKEN", "the batch follows number %d, but %d were taken", b.GetAfter(), in.GetBatches())
 	}
 	if in.Positions == nil {
 		in.Positions = map[string]string{}
@@ -135,7 +136,7 @@ func (in *intake) send(c *sourcev1.Command, resolves *sourcev1.Problem) {
 		c.Problem = resolves.GetNumber()
 		in.setState(resolves, sourcev1.Problem_RETRYING)
 	}
-	in.c.Emit(entity.To(c.GetKind(), c.GetId()), c)
+	in.c.Emit(model.To(c.GetKind(), c.GetId()), c)
 }
 
 // refused adds a problem for a command that the destination entity rejected or could not complete. If the
@@ -167,7 +168,7 @@ func (in *intake) executed(r *sourcev1.Resolved) error {
 func (in *intake) retried(r *sourcev1.Retried) error {
 	p := in.get(r.GetNumber())
 	if !isOpen(p) || p.GetRetries() != r.GetRetries() {
-		return in.c.Reject(entity.FailedPrecondition, "OVERTAKEN", "problem %d has changed since it was read", r.GetNumber())
+		return in.c.Reject(model.FailedPrecondition, "OVERTAKEN", "problem %d has changed since it was read", r.GetNumber())
 	}
 	p.Retries++
 	switch c := r.GetCommand(); {

@@ -20,6 +20,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/format"
+	"writ/base/model"
 	"writ/base/record"
 	"writ/connectors"
 	nodev1 "writ/proto/writ/node/v1"
@@ -30,11 +31,11 @@ import (
 // bench runs the handlers of an intake and its pages under a clock of its own.
 type bench struct {
 	t        *testing.T
-	registry *entity.Registry
+	registry *model.Registry
 	now      time.Time
 	state    *sourcev1.Intake
 	pages    map[string]*sourcev1.Problems
-	entries  []*entity.Entry // by key
+	entries  []*model.Entry // by key
 	timer    time.Time
 	sent     []*sourcev1.Command
 }
@@ -45,10 +46,10 @@ func newBench(t *testing.T) *bench {
 }
 
 func (b *bench) search(key string) (int, bool) {
-	return slices.BinarySearchFunc(b.entries, key, func(e *entity.Entry, key string) int { return strings.Compare(e.Key, key) })
+	return slices.BinarySearchFunc(b.entries, key, func(e *model.Entry, key string) int { return strings.Compare(e.Key, key) })
 }
 
-func (b *bench) First(from, to string) (*entity.Entry, error) {
+func (b *bench) First(from, to string) (*model.Entry, error) {
 	if i, _ := b.search(from); i < len(b.entries) && b.entries[i].Key < to {
 		return b.entries[i], nil
 	}
@@ -57,12 +58,12 @@ func (b *bench) First(from, to string) (*entity.Entry, error) {
 
 // handle gives the intake a message, and delivers what it emits to pages.
 func (b *bench) handle(m proto.Message) error {
-	def, name, self := b.registry.Kind(intakeKind), string(proto.MessageName(m)), entity.Ref{Kind: intakeKind, ID: "in"}
+	def, name, self := b.registry.Kind(intakeKind), string(proto.MessageName(m)), model.Ref{Kind: intakeKind, ID: "in"}
 	h := def.Command(name)
 	if h == nil {
 		h = def.Event(name)
 	}
-	c := entity.NewContext(self, entity.Ref{}, b.now)
+	c := model.NewRun(self, model.Ref{}, b.now)
 	c.SetTables(b)
 	if _, err := h.Call(c, b.state, m); err != nil {
 		return err
@@ -90,7 +91,7 @@ func (b *bench) handle(m proto.Message) error {
 		if b.pages[e.To.ID] == nil {
 			b.pages[e.To.ID] = &sourcev1.Problems{}
 		}
-		page := entity.NewContext(e.To, self, b.now)
+		page := model.NewRun(e.To, self, b.now)
 		if _, err := b.registry.Kind(problemsKind).Event(string(proto.MessageName(e.Event))).Call(page, b.pages[e.To.ID], e.Event); err != nil {
 			return err
 		}
@@ -113,7 +114,7 @@ func (b *bench) sources() *Sources {
 
 func (b *bench) Route(_ context.Context, req *nodev1.ForwardRequest) (_ *nodev1.ForwardResponse, err error) {
 	var m proto.Message = b.state
-	held, c := new(sourcev1.ListHeld), entity.NewContext(entity.Ref{}, entity.Ref{}, b.now)
+	held, c := new(sourcev1.ListHeld), model.NewRun(model.Ref{}, model.Ref{}, b.now)
 	c.SetTables(b)
 	switch ref, query := req.GetRead().GetEntity(), new(sourcev1.ListProblems); {
 	case req.GetSubmit() != nil:
@@ -124,9 +125,9 @@ func (b *bench) Route(_ context.Context, req *nodev1.ForwardRequest) (_ *nodev1.
 	case ref.GetKind() == problemsKind:
 		m = cmp.Or(b.pages[ref.GetId()], &sourcev1.Problems{})
 	case req.GetRead().GetQuery().UnmarshalTo(held) == nil:
-		m, _ = listHeld(c, b.state, held) // it never fails
+		m, _ = listHeld((*entity.Context)(c), b.state, held) // it never fails
 	case req.GetRead().GetQuery().UnmarshalTo(query) == nil:
-		if m, err = listProblems(c, b.state, query); err != nil {
+		if m, err = listProblems((*entity.Context)(c), b.state, query); err != nil {
 			return nil, err
 		}
 	}
@@ -487,13 +488,13 @@ func TestRefusedCommandIsRetriedOnce(t *testing.T) {
 	b := newBench(t)
 	b.must(&sourcev1.Report{Retention: shortRetention})
 	b.batch(0, keyed("k", "5"))
-	b.must(rejected(b.sent[0], &entity.Rejection{}))
+	b.must(rejected(b.sent[0], &model.Rejection{}))
 	b.batch(0, keyed("k", "5")) // a duplicate shares the rejection
 	retry := &sourcev1.Retried{Number: 1, Command: keyed("k", "5")}
 	if first, second := b.handle(retry), b.handle(retry); first != nil || second == nil || len(b.sent) != 2 {
 		t.Fatalf("%v, then %v, with %d events", first, second, len(b.sent))
 	}
-	b.must(rejected(b.sent[1], &entity.Rejection{}))
+	b.must(rejected(b.sent[1], &model.Rejection{}))
 	b.expect(1, 1, 0)
 	if b.handle(retry) == nil {
 		t.Error("a late copy of the first retry was taken")

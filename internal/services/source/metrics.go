@@ -6,7 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -51,7 +51,7 @@ func (s *Sources) count(name, outcome string) {
 
 func webhookOutcome(res *writv1.SubmitResponse, err error) string {
 	switch {
-	case entity.ReasonOf(err) == entity.Unauthenticated:
+	case model.ReasonOf(err) == model.Unauthenticated:
 		return unsigned
 	case unreadable(err):
 		return "unreadable"

@@ -10,8 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/connectors"
 	sourcev1 "writ/proto/writ/source/v1"
 	writv1 "writ/proto/writ/v1"
@@ -55,15 +54,15 @@ func (s *Sources) deliverInOrder(ctx context.Context, d *definition, id string, 
 	const why = "an earlier webhook for its entity cannot reach its handler"
 	switch outcome, err := s.earlierOutcome(ctx, d.intake.Tenant, t, webhookKey(d.intake.ID, id, t.key)); {
 	case err != nil:
-		return nil, entity.Errorf(entity.NotExecuted, why)
+		return nil, model.Errorf(model.NotExecuted, why)
 	case outcome == nil:
-		return nil, entity.Errorf(entity.NotYet, why).With(entity.WaitsFor, earlierWebhook).Retry(shortestPause)
+		return nil, model.Errorf(model.NotYet, why).With(model.WaitsFor, earlierWebhook).Retry(shortestPause)
 	}
 	return s.deliver(ctx, d, id, record, false) // it only replays the outcome
 }
 
 // heldBefore returns the webhooks that precede one for an entity. A redelivery of a held webhook keeps its place.
-func heldBefore(queues []heldQueue, to entity.Address, identity []byte) []*sourcev1.Problem {
+func heldBefore(queues []heldQueue, to model.Address, identity []byte) []*sourcev1.Problem {
 	i := slices.IndexFunc(queues, func(q heldQueue) bool { return q.entity == to })
 	if i < 0 {
 		return nil
@@ -107,13 +106,13 @@ func (s *Sources) shareAttempt(ctx context.Context, d *definition, identity []by
 // hasReachedHandler reports whether a command's handler has failed, has answered NOT_YET, or is still running. Later
 // webhooks pass such a command, because it may be waiting for one of them.
 func hasReachedHandler(err error) bool {
-	e, typed := errors.AsType[*entity.Error](err)
+	e, typed := errors.AsType[*model.Error](err)
 	if !typed {
 		return false
 	}
-	waitsFor := e.Details[entity.WaitsFor]
-	postponed := waitsFor != "" && waitsFor != entityext.WaitsForWorker
-	return e.Reason == entity.HandlerPanic || postponed || e.Reason == entity.InFlight || isRunning(err)
+	waitsFor := e.Details[model.WaitsFor]
+	postponed := waitsFor != "" && waitsFor != model.WaitsForWorker
+	return e.Reason == model.HandlerPanic || postponed || e.Reason == model.InFlight || isRunning(err)
 }
 
 // readHeld returns a held webhook with its record, or nil if it has been released.
@@ -132,7 +131,7 @@ func (s *Sources) readHeld(ctx context.Context, d *definition, identity []byte, 
 
 // heldQueue has the held webhooks of one entity without their records, in the order in which they were stored.
 type heldQueue struct {
-	entity   entity.Address
+	entity   model.Address
 	webhooks []*sourcev1.Problem
 }
 
@@ -151,7 +150,7 @@ func (s *Sources) heldQueues(ctx context.Context, d *definition, fresh writv1.Co
 	if err != nil {
 		return nil
 	}
-	places := map[entity.Address]int{}
+	places := map[model.Address]int{}
 	for i, to := range entities {
 		place, known := places[to]
 		if !known {
@@ -164,9 +163,9 @@ func (s *Sources) heldQueues(ctx context.Context, d *definition, fresh writv1.Co
 }
 
 // entitiesOf returns the entity to which the routes now lead each held webhook.
-func (s *Sources) entitiesOf(ctx context.Context, d *definition, held []*sourcev1.Problem, patience time.Duration) ([]entity.Address, error) {
+func (s *Sources) entitiesOf(ctx context.Context, d *definition, held []*sourcev1.Problem, patience time.Duration) ([]model.Address, error) {
 	d.routed.keepOnly(held)
-	entities := make([]entity.Address, len(held))
+	entities := make([]model.Address, len(held))
 	reading, ctx := errgroup.WithContext(ctx)
 	reading.SetLimit(maxRecordReads)
 	for i, p := range held {
@@ -183,8 +182,8 @@ func (s *Sources) entitiesOf(ctx context.Context, d *definition, held []*sourcev
 }
 
 // findEntity reads a held webhook, and remembers its entity. One that leads to none gets an address of its own.
-func (s *Sources) findEntity(ctx context.Context, d *definition, identity []byte, patience time.Duration) (entity.Address, error) {
-	to := entity.Address{ID: string(identity)}
+func (s *Sources) findEntity(ctx context.Context, d *definition, identity []byte, patience time.Duration) (model.Address, error) {
+	to := model.Address{ID: string(identity)}
 	held, err := s.readHeld(ctx, d, identity, patience)
 	if held == nil {
 		return to, err
@@ -200,17 +199,17 @@ func (s *Sources) findEntity(ctx context.Context, d *definition, identity []byte
 // routedWebhooks remembers the entities of held webhooks by their identities, so that a node reads each record only once.
 type routedWebhooks struct {
 	mu       sync.Mutex
-	entities map[string]entity.Address
+	entities map[string]model.Address
 }
 
-func (r *routedWebhooks) get(identity []byte) (_ entity.Address, known bool) {
+func (r *routedWebhooks) get(identity []byte) (_ model.Address, known bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	to, known := r.entities[string(identity)]
 	return to, known
 }
 
-func (r *routedWebhooks) put(identity []byte, to entity.Address) {
+func (r *routedWebhooks) put(identity []byte, to model.Address) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.entities[string(identity)] = to
@@ -220,7 +219,7 @@ func (r *routedWebhooks) put(identity []byte, to entity.Address) {
 func (r *routedWebhooks) keepOnly(held []*sourcev1.Problem) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	kept := make(map[string]entity.Address, len(held))
+	kept := make(map[string]model.Address, len(held))
 	for _, p := range held {
 		if to, known := r.entities[string(p.GetIdentity())]; known {
 			kept[string(p.GetIdentity())] = to

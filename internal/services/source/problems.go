@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"writ/actors/entity"
+	"writ/base/model"
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
@@ -63,7 +64,7 @@ func (in *intake) add(p *sourcev1.Problem) *sourcev1.Problem {
 	p = proto.CloneOf(p)
 	p.Number, p.At = problemCount(in.Intake), in.GetLastProblemAt()
 	if in.GetList() == nil {
-		in.c.Emit(entity.To(problemsKind, pageID(in.c.ID(), (p.GetNumber()-1)/pageSize)), p)
+		in.c.Emit(model.To(problemsKind, pageID(in.c.ID(), (p.GetNumber()-1)/pageSize)), p)
 	} else {
 		in.insert(p)
 	}
@@ -255,7 +256,7 @@ func (in *intake) trim() {
 	if next.IsZero() {
 		in.c.CancelTimer(sweepTimer)
 	} else {
-		in.c.SetTimer(sweepTimer, entity.Timer{At: next, Command: &sourcev1.Sweep{}})
+		in.c.SetTimer(sweepTimer, model.Timer{At: next, Command: &sourcev1.Sweep{}})
 	}
 }
 
@@ -266,7 +267,7 @@ func (in *intake) trim() {
 func (in *intake) sweep(*sourcev1.Sweep) error {
 	list := in.GetList()
 	for end := min(list.GetPages(), list.GetPagesAsked()+uint64(in.GetRetention().GetStep())); list.GetPagesAsked() < end; list.PagesAsked++ {
-		in.c.Emit(entity.To(problemsKind, pageID(in.c.ID(), list.GetPagesAsked())), &sourcev1.Sweep{})
+		in.c.Emit(model.To(problemsKind, pageID(in.c.ID(), list.GetPagesAsked())), &sourcev1.Sweep{})
 	}
 	in.listChanged = true
 	return nil
@@ -339,7 +340,7 @@ func public(p *sourcev1.Problem) *sourcev1.Problem {
 
 func pageID(source string, page uint64) string { return fmt.Sprintf("%s/%d", source, page) }
 
-func pageKind(options []entity.KindOption) entity.Definer {
+func pageKind(options []entity.KindOption) model.Definer {
 	k := entity.NewKind[*sourcev1.Problems](problemsKind, options...)
 	entity.On(k, func(_ *entity.Context, s *sourcev1.Problems, p *sourcev1.Problem) error {
 		s.Problems = append(s.Problems, p)
@@ -349,7 +350,7 @@ func pageKind(options []entity.KindOption) entity.Definer {
 	// intake and deletes itself. No new problem can reach the entity afterwards, because events from the
 	// intake arrive in order, and Sweep is the last one that the intake sends to it.
 	entity.On(k, func(c *entity.Context, s *sourcev1.Problems, _ *sourcev1.Sweep) error {
-		c.Emit(entity.To(intakeKind, c.Source().ID), proto.CloneOf(s))
+		c.Emit(model.To(intakeKind, c.Source().ID), proto.CloneOf(s))
 		c.Delete()
 		return nil
 	})

@@ -15,8 +15,8 @@ import (
 	"github.com/cenkalti/backoff/v5"
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/base/metastate"
+	"writ/base/model"
 	"writ/base/record"
 	"writ/base/syncutil"
 	"writ/connectors"
@@ -75,7 +75,7 @@ func (s *Sources) Run(ctx context.Context) {
 
 // Behind returns the name of a running source that this node has not yet read to its end, or "" if there is
 // none. It ignores webhook sources, and sources whose intake entity does not pass the given filter.
-func (s *Sources) Behind(among func(entity.Ref) bool) string {
+func (s *Sources) Behind(among func(model.Ref) bool) string {
 	state := s.cfg.Meta()
 	for _, name := range slices.Sorted(maps.Keys(state.GetSources())) {
 		d, _ := s.definition(state, name)
@@ -140,7 +140,7 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 			})
 			behind.remaining.Store(nil)
 		}
-		if _, overtaken := errors.AsType[*entity.Rejection](err); err == nil || overtaken || ctx.Err() != nil {
+		if _, overtaken := errors.AsType[*model.Rejection](err); err == nil || overtaken || ctx.Err() != nil {
 			continue
 		}
 		// Store the failure in the intake, where every node can see it. If the commit fails, the next attempt
@@ -171,7 +171,7 @@ func (s *Sources) backlogOf(name string) *backlog {
 }
 
 // Intake returns the entity that keeps a source's position. The leader of its shard reads the source.
-func (s *Sources) Intake(name string) entity.Ref {
+func (s *Sources) Intake(name string) model.Ref {
 	d, _ := s.definition(s.cfg.Meta(), name)
 	return d.intake
 }
@@ -270,7 +270,7 @@ func (r *reading) commit(ctx context.Context, batch *sourcev1.Batch) error {
 		if err == nil {
 			r.batches, r.failure = batch.GetAfter()+1, batch.GetFailure()
 		}
-		if reason := entity.ReasonOf(err); reason != entity.Overloaded && reason != entity.NotExecuted || !syncutil.Sleep(ctx, minBackoff) {
+		if reason := model.ReasonOf(err); reason != model.Overloaded && reason != model.NotExecuted || !syncutil.Sleep(ctx, minBackoff) {
 			return err
 		}
 	}

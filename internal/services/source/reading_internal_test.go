@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"writ/actors/entity"
 	"writ/base/format"
+	"writ/base/model"
 	"writ/connectors"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -47,7 +47,7 @@ func TestUpgradeReachesARunningSource(t *testing.T) {
 		sources := s.cfg.Meta().GetSources()
 		sources["in"].Paused = true // so that it needs no broker
 		var state atomic.Pointer[nodev1.MetaState]
-		s.cfg.Meta, s.cfg.Leads = state.Load, func(entity.Ref) bool { return true }
+		s.cfg.Meta, s.cfg.Leads = state.Load, func(model.Ref) bool { return true }
 		state.Store(&nodev1.MetaState{ActiveFormat: format.KeptProblems - 1, Sources: sources})
 		go s.Run(t.Context())
 

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"writ/actors/entity"
 	"writ/base/format"
+	"writ/base/model"
 	"writ/connectors"
 	sourcev1 "writ/proto/writ/source/v1"
 )
@@ -73,7 +73,7 @@ func (d *definition) convert(r connectors.Record, limits Limits) (*sourcev1.Comm
 	c.Key = t.scopedKey(t.key)
 	if c.Key != nil {
 		command, _ := anypb.UnmarshalNew(t.command, proto.UnmarshalOptions{Resolver: t.route.types}) // cannot fail: it has just been marshaled
-		c.Fingerprint, c.Identity = entity.Fingerprint(command), identity(r)
+		c.Fingerprint, c.Identity = model.Fingerprint(command), identity(r)
 	}
 	return c, nil
 }

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/syncutil"
 	"writ/connectors"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -81,13 +81,13 @@ func (s *Sources) holdIfUnreached(ctx context.Context, d *definition, id string,
 }
 
 func isOverload(err error) bool {
-	e, typed := errors.AsType[*entity.Error](err)
-	return typed && (e.Reason == entity.Overloaded || e.Details["limit"] != "")
+	e, typed := errors.AsType[*model.Error](err)
+	return typed && (e.Reason == model.Overloaded || e.Details["limit"] != "")
 }
 
 func waitsForEarlier(err error) bool {
-	e, typed := errors.AsType[*entity.Error](err)
-	return typed && e.Details[entity.WaitsFor] == earlierWebhook
+	e, typed := errors.AsType[*model.Error](err)
+	return typed && e.Details[model.WaitsFor] == earlierWebhook
 }
 
 // listPaused lists a webhook that has arrived at a paused source, unless the routes ignore it.
@@ -121,11 +121,11 @@ func (s *Sources) keep(ctx context.Context, d *definition, webhook *sourcev1.Pro
 func (s *Sources) unfinished(id string, record connectors.Record, cause error) *sourcev1.Problem {
 	p := problem(record.Name, record.Body, errors.New("it was not finished: "+cause.Error()))
 	p.Identity, p.Original = webhookIdentity(id), s.storedWebhook(id, record)
-	e, typed := errors.AsType[*entity.Error](cause)
+	e, typed := errors.AsType[*model.Error](cause)
 	switch {
-	case !typed, e.Reason == entity.OutcomeUnknown, e.Reason == entity.InFlight:
+	case !typed, e.Reason == model.OutcomeUnknown, e.Reason == model.InFlight:
 		p.OutcomeUnknown = new(true)
-	case e.Reason == entity.HandlerPanic, e.Details[entity.WaitsFor] != "":
+	case e.Reason == model.HandlerPanic, e.Details[model.WaitsFor] != "":
 		// The entity has looked its key up first, so no earlier attempt has taken effect either.
 		p.OutcomeUnknown = new(false)
 	}
@@ -134,8 +134,8 @@ func (s *Sources) unfinished(id string, record connectors.Record, cause error) *
 
 // isRunning reports whether an error says that the command has begun, and its reply is pending.
 func isRunning(err error) bool {
-	e, typed := errors.AsType[*entity.Error](err)
-	return typed && e.Details[entity.PendingUntil] != ""
+	e, typed := errors.AsType[*model.Error](err)
+	return typed && e.Details[model.PendingUntil] != ""
 }
 
 // finishHeld attempts a source's held webhooks, the oldest first, until ctx ends.
@@ -209,7 +209,7 @@ func (s *Sources) attempt(ctx context.Context, d *definition, held *sourcev1.Pro
 	latest.At, latest.Original = held.GetAt(), nil
 	changed := latest.GetReason() != held.GetReason() || latest.OutcomeUnknown != nil && latest.GetOutcomeUnknown() != held.GetOutcomeUnknown()
 	switch {
-	case entity.ReasonOf(err) == entity.HandlerPanic && quiet >= failingTime:
+	case model.ReasonOf(err) == model.HandlerPanic && quiet >= failingTime:
 		latest.Original = held.GetOriginal()
 		_ = s.submit(ctx, d.intake, listing(d.retention, latest), nil)
 	case changed, isRunning(err) && quiet > holdTime/5:

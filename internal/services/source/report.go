@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	clusterproblem "writ/base/problem"
 	"writ/base/record"
 	"writ/connectors"
@@ -20,7 +20,7 @@ const laggingAfter = time.Minute
 
 // Problems returns the sources' entries in the cluster's list of problems, as the given node sees them. The
 // function stateIfLed returns an entity's stored state if that node leads it.
-func (s *Sources) Problems(node string, stateIfLed func(entity.Ref) []byte) (list []*writv1.Problem) {
+func (s *Sources) Problems(node string, stateIfLed func(model.Ref) []byte) (list []*writv1.Problem) {
 	state := s.cfg.Meta()
 	for _, name := range s.Declarations().Missing(state, nodev1.Definition_SOURCE) {
 		list = append(list, clusterproblem.New(clusterproblem.SourceFailing, &writv1.Subject{Source: name}, `source %s is declared, but not defined: see "writ sources set --help"`, name))

@@ -14,10 +14,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"writ/actors/entity"
 	"writ/base/commandjson"
-	"writ/base/entityext"
 	"writ/base/fieldtype"
+	"writ/base/model"
 	"writ/connectors"
 )
 
@@ -42,7 +41,7 @@ type route struct {
 	// Tombstone makes the route apply to Kafka records without a value, and to no others.
 	Tombstone bool `json:"tombstone"`
 
-	def     *entity.Definition // looked up once, because a deploy may remove the kind at any time
+	def     *model.Definition // looked up once, because a deploy may remove the kind at any time
 	message protoreflect.MessageDescriptor
 	legacy  bool
 	// misfit says why the command refuses whatever the route builds. It is nil for most routes.
@@ -151,7 +150,7 @@ func equal(a, b *commandjson.Value) bool {
 
 // parseRoutes parses the routes for one record type. The text is a single route, a list of routes, or
 // "ignore", which yields no routes. In a list, the first route that matches a record applies.
-func parseRoutes(text []byte, registry *entity.Registry, legacy bool) ([]*route, error) {
+func parseRoutes(text []byte, registry *model.Registry, legacy bool) ([]*route, error) {
 	if string(text) == `"ignore"` {
 		return nil, nil
 	}
@@ -179,7 +178,7 @@ func parseRoutes(text []byte, registry *entity.Registry, legacy bool) ([]*route,
 	return routes, nil
 }
 
-func (r *route) parse(text []byte, registry *entity.Registry) (err error) {
+func (r *route) parse(text []byte, registry *model.Registry) (err error) {
 	if err := connectors.Decode(text, r); err != nil {
 		return err
 	}
@@ -211,7 +210,7 @@ func (r *route) parse(text []byte, registry *entity.Registry) (err error) {
 	}
 	// Build a trial command, so that wrong field names and constants are reported now instead of for every
 	// record.
-	r.types = entityext.Of(registry).Types(r.Kind)
+	r.types = registry.Types(r.Kind)
 	trial, err := r.build(r.types, unset)
 	var violations []fieldtype.Violation
 	if omitted, ok := errors.AsType[*commandjson.OmittedError](err); ok && trial != nil {

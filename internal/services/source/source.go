@@ -14,8 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"writ/actors/entity"
-	"writ/base/entityext"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/connectors"
 	"writ/internal/api/gateway"
@@ -27,15 +26,15 @@ import (
 // Config holds the dependencies of [Sources]. All fields must be set.
 type Config struct {
 	// Registry must come from [Readers.NewRegistry].
-	Registry *entity.Registry
+	Registry *model.Registry
 	// Service executes the commands of webhooks, and Forwarder routes the calls to intakes.
 	Service   *gateway.EntityService
 	Forwarder gateway.Forwarder
 	// Meta returns the state of the meta group, or nil until this node has caught up with it.
 	Meta func() *nodev1.MetaState
 	// Leads tells whether this node leads an entity's shard. It may be wrong for a while.
-	Leads   func(entity.Ref) bool
-	Window  func(*nodev1.Contract, *entity.Definition) time.Duration
+	Leads   func(model.Ref) bool
+	Window  func(*nodev1.Contract, *model.Definition) time.Duration
 	Readers Readers
 	Secrets connectors.Secrets
 	Limits  Limits
@@ -90,7 +89,7 @@ type parsed struct {
 	stored     *nodev1.Definition
 	format     uint32 // the active format, on which parsing depends
 	definition *definition
-	kinds      *entityext.Snapshot[*entity.Definition]
+	kinds      *model.Snapshot
 }
 
 // New returns a node's Sources. It reads nothing until [Sources.Run] is called.
@@ -104,7 +103,7 @@ func New(cfg Config) *Sources {
 // definition returns the parsed definition of a stored source, from a cache if possible.
 func (s *Sources) definition(state *nodev1.MetaState, name string) (*definition, error) {
 	stored := state.GetSources()[name]
-	kinds, active := entityext.Of(s.cfg.Registry).Load(), s.cfg.Meta().GetActiveFormat()
+	kinds, active := s.cfg.Registry.Load(), s.cfg.Meta().GetActiveFormat()
 	cached, _ := s.parsed.Load(name)
 	if p, ok := cached.(parsed); ok && p.stored.GetJson() == stored.GetJson() && p.stored.GetCreatedFormat() == stored.GetCreatedFormat() &&
 		p.stored.GetRefusesExposure() == stored.GetRefusesExposure() && p.format == active && p.kinds == kinds {
@@ -127,12 +126,12 @@ func (s *Sources) find(name string) (*nodev1.MetaState, error) {
 		return nil, errStarting()
 	}
 	if state.GetSources()[name] == nil {
-		return nil, entity.Errorf(entity.Invalid, "source %.64q is not defined; defined: [%s]", name, strings.Join(slices.Sorted(maps.Keys(state.GetSources())), ", "))
+		return nil, model.Errorf(model.Invalid, "source %.64q is not defined; defined: [%s]", name, strings.Join(slices.Sorted(maps.Keys(state.GetSources())), ", "))
 	}
 	return state, nil
 }
 
-func errStarting() error { return entity.Errorf(entity.NotExecuted, "the node is starting: try again") }
+func errStarting() error { return model.Errorf(model.NotExecuted, "the node is starting: try again") }
 
 // callTimeout bounds a call to an entity.
 const callTimeout = 30 * time.Second
@@ -143,14 +142,14 @@ func (s *Sources) forward(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 	return s.cfg.Forwarder.Route(ctx, req)
 }
 
-func (s *Sources) readIntake(ctx context.Context, ref entity.Ref) (*sourcev1.Intake, error) {
+func (s *Sources) readIntake(ctx context.Context, ref model.Ref) (*sourcev1.Intake, error) {
 	in := &sourcev1.Intake{}
 	return in, s.read(ctx, ref, writv1.Consistency_LINEARIZABLE, nil, in)
 }
 
 // read decodes an entity's state into the message "into". If the parameter "query" is not nil, it decodes the
 // entity's answer to that query instead.
-func (s *Sources) read(ctx context.Context, ref entity.Ref, fresh writv1.Consistency, query, into proto.Message) (err error) {
+func (s *Sources) read(ctx context.Context, ref model.Ref, fresh writv1.Consistency, query, into proto.Message) (err error) {
 	req := &writv1.ReadRequest{Entity: &writv1.EntityRef{Kind: ref.Kind, Id: ref.ID}, Consistency: fresh}
 	if query != nil {
 		if req.Query, err = anypb.New(query); err != nil {
@@ -165,7 +164,7 @@ func (s *Sources) read(ctx context.Context, ref entity.Ref, fresh writv1.Consist
 }
 
 // submit sends a command to an intake, and decodes the response into the message "reply" unless that is nil.
-func (s *Sources) submit(ctx context.Context, ref entity.Ref, command, reply proto.Message) error {
+func (s *Sources) submit(ctx context.Context, ref model.Ref, command, reply proto.Message) error {
 	packed, err := anypb.New(command)
 	if err != nil {
 		return err

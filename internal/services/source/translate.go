@@ -11,8 +11,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"writ/actors/entity"
 	"writ/base/commandjson"
+	"writ/base/model"
 	"writ/connectors"
 )
 
@@ -30,7 +30,7 @@ type translation struct {
 }
 
 // entity returns the destination of a translation that is addressed.
-func (t translation) entity() entity.Address { return entity.To(t.route.Kind, t.id) }
+func (t translation) entity() model.Address { return model.To(t.route.Kind, t.id) }
 
 // translate converts a record to its command. It returns an error if the command is too large or the entity's
 // id is invalid. Without these checks, one bad record would make the intake refuse its whole batch, which

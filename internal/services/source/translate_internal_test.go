@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/account"
-	"writ/actors/entity"
 	"writ/base/format"
+	"writ/base/model"
 	"writ/connectors"
 	"writ/connectors/kafka"
 	"writ/connectors/postgres"
@@ -38,7 +38,7 @@ func newSources(tb testing.TB, state *nodev1.MetaState) *Sources {
 	return New(Config{
 		Readers:  realReaders,
 		Registry: registry, Limits: smallLimits, Meta: func() *nodev1.MetaState { return state },
-		Window: func(*nodev1.Contract, *entity.Definition) time.Duration { return 24 * time.Hour },
+		Window: func(*nodev1.Contract, *model.Definition) time.Duration { return 24 * time.Hour },
 	})
 }
 

@@ -3,7 +3,7 @@ package source
 import (
 	"strings"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/record"
 	sourcev1 "writ/proto/writ/source/v1"
 )
@@ -19,9 +19,9 @@ func OutcomeUnknown(p *sourcev1.Problem) bool {
 
 // markRejected marks the problem p as rejected. Its outcome is unknown if the rejection says that a deferred reply
 // ended without a result.
-func markRejected(p *sourcev1.Problem, rejection *entity.Rejection) *sourcev1.Problem {
+func markRejected(p *sourcev1.Problem, rejection *model.Rejection) *sourcev1.Problem {
 	p.Rejected = true
-	p.OutcomeUnknown = new(entity.Unfinished(rejection.Reason))
+	p.OutcomeUnknown = new(model.Unfinished(rejection.Reason))
 	return p
 }
 

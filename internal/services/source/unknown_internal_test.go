@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
@@ -13,7 +13,7 @@ import (
 func TestUnknownOutcomeIsNotRepeated(t *testing.T) {
 	t.Parallel()
 	for _, marked := range []bool{false, true} {
-		for _, reason := range []string{entity.ReplyTimeout, entity.ReplyAbandoned} {
+		for _, reason := range []string{model.ReplyTimeout, model.ReplyAbandoned} {
 			t.Run(fmt.Sprint(reason, ", marked: ", marked), func(t *testing.T) {
 				t.Parallel()
 				b := newBench(t)
@@ -30,7 +30,7 @@ func TestUnknownOutcomeIsNotRepeated(t *testing.T) {
 				command, _ := d.convert(recordOf(&sourcev1.Problem{Original: record}), smallLimits)
 				b.must(&sourcev1.Report{Retention: shortRetention})
 				b.batch(0, command)
-				ended := concluded(command, &entity.Rejection{Reason: reason}).(*sourcev1.Problem)
+				ended := concluded(command, &model.Rejection{Reason: reason}).(*sourcev1.Problem)
 				if !marked { // as formats before 5 have stored it
 					ended.OutcomeUnknown = nil
 				}
@@ -47,7 +47,7 @@ func TestUnknownOutcomeIsNotRepeated(t *testing.T) {
 				if len(b.sent) != 2 {
 					t.Fatal("the explicit retry sent nothing")
 				}
-				b.must(concluded(b.sent[1], &entity.Rejection{Reason: "NO_FUNDS"}))
+				b.must(concluded(b.sent[1], &model.Rejection{Reason: "NO_FUNDS"}))
 				status, err := s.Status(t.Context(), &sourcev1.StatusRequest{Name: "in", From: 1})
 				if p := status.GetProblems()[0]; err != nil || !p.GetOutcomeUnknown() || !strings.Contains(p.GetReason(), "NO_FUNDS") {
 					t.Errorf("%v: after a rejected retry, the problem is %v", err, p)
@@ -59,7 +59,7 @@ func TestUnknownOutcomeIsNotRepeated(t *testing.T) {
 
 func TestRejectionThatQuotesATimeoutIsKnown(t *testing.T) {
 	t.Parallel()
-	rejection := &entity.Rejection{Reason: "NO", Message: entity.ReplyTimeout + ": not really"}
+	rejection := &model.Rejection{Reason: "NO", Message: model.ReplyTimeout + ": not really"}
 	if p := rejected(&sourcev1.Command{}, rejection); OutcomeUnknown(p) {
 		t.Errorf("%v counts as unknown", p)
 	}

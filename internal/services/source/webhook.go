@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"writ/actors/entity"
 	"writ/base/commandjson"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/connectors"
 	"writ/connectors/webhook"
@@ -35,22 +35,22 @@ func (s *Sources) Receive(ctx context.Context, name string, header http.Header, 
 		if s.Declarations()[name] != "" {
 			// The source is declared in code but not defined yet. Return a temporary error, so that the
 			// sender keeps retrying.
-			return nil, entity.Errorf(entity.NotExecuted, "the source is not defined yet").Retry(time.Minute)
+			return nil, model.Errorf(model.NotExecuted, "the source is not defined yet").Retry(time.Minute)
 		}
 		return nil, errNoWebhook(name)
 	}
 	res, outcome, err := s.receive(ctx, state, name, header, body)
 	s.count(name, cmp.Or(outcome, webhookOutcome(res, err)))
-	if e, ok := errors.AsType[*entity.Error](err); ok && e.Details[entity.WaitsFor] != "" {
+	if e, ok := errors.AsType[*model.Error](err); ok && e.Details[model.WaitsFor] != "" {
 		// The handler has returned NotYet. Answer with 503, which senders retry. Omit the handler's message,
 		// because the sender is a third party.
-		err = entity.Errorf(entity.NotExecuted, "the entity cannot take it yet").Retry(e.RetryAfter)
+		err = model.Errorf(model.NotExecuted, "the entity cannot take it yet").Retry(e.RetryAfter)
 	}
 	return res, err
 }
 
 func errNoWebhook(name string) error {
-	return entity.Errorf(entity.Denied, "there is no source of webhooks named %.64q", name)
+	return model.Errorf(model.Denied, "there is no source of webhooks named %.64q", name)
 }
 
 // receive also returns the outcome for the metric, if the response and the error do not show it.
@@ -65,13 +65,13 @@ func (s *Sources) receive(ctx context.Context, state *nodev1.MetaState, name str
 	}
 	switch {
 	case errors.Is(err, webhook.ErrUnsigned):
-		return nil, "", entity.Errorf(entity.Unauthenticated, "%v", err)
+		return nil, "", model.Errorf(model.Unauthenticated, "%v", err)
 	case err != nil: // hide the error from the unauthenticated caller, because it contains file names
-		return nil, "", entity.Errorf(entity.NotExecuted, `the source does not work on this node: "writ sources check" says why`)
+		return nil, "", model.Errorf(model.NotExecuted, `the source does not work on this node: "writ sources check" says why`)
 	}
 	record := connectors.Record{Name: webhookPrefix + id, Body: body, Headers: d.headers(header)}
 	if state.GetSources()[name].GetPaused() {
-		err := entity.Errorf(entity.NotExecuted, "the source is paused").Retry(time.Minute)
+		err := model.Errorf(model.NotExecuted, "the source is paused").Retry(time.Minute)
 		if d.sendsOnce() {
 			outcome = s.listPaused(ctx, d, id, record, err)
 		}
@@ -116,9 +116,9 @@ func (h *hook) response(reply *sourcev1.ReportReply) (*writv1.SubmitResponse, er
 // errUnreported returns what the webhook's sender gets if the report has failed.
 func (h *hook) errUnreported() error {
 	if h.answer != nil {
-		return entity.Errorf(entity.OutcomeUnknown, "the webhook was processed, but that could not be recorded: send it again")
+		return model.Errorf(model.OutcomeUnknown, "the webhook was processed, but that could not be recorded: send it again")
 	}
-	return entity.Errorf(entity.NotExecuted, "the webhook could not be recorded: send it again")
+	return model.Errorf(model.NotExecuted, "the webhook could not be recorded: send it again")
 }
 
 var credentialHeader = regexp.MustCompile(`auth|cookie|signature|hmac|token|secret|password|key|jwt|cert`)
@@ -226,7 +226,7 @@ func (h *hook) describe(record connectors.Record, ownKey bool) {
 		r.Outcome, r.Problem = sourcev1.Report_REJECTED, rejected(h.command, rejection)
 	case rejection != nil:
 		r.Outcome, r.Problem = sourcev1.Report_REJECTED, markRejected(problem(record.Name, record.Body, rejection), rejection)
-	case ownKey && entity.ReasonOf(refusal) == entity.KeyReused:
+	case ownKey && model.ReasonOf(refusal) == model.KeyReused:
 		r.Outcome, r.Problem = sourcev1.Report_UNREADABLE, conflict(h.command)
 	case ownKey && refusal != nil:
 		r.Outcome, r.Problem = sourcev1.Report_UNREADABLE, problem(record.Name, record.Body, refusal)
@@ -248,14 +248,14 @@ func webhookKey(source, id, key string) string {
 	return source + "/" + key
 }
 
-func (s *Sources) send(ctx context.Context, intake entity.Ref, key string, c *sourcev1.Command, noWait bool) (*writv1.SubmitResponse, error) {
-	res, err := s.cfg.Service.SubmitAs(ctx, intake.Tenant, entity.Caller{Source: intake.ID}, &writv1.SubmitRequest{
+func (s *Sources) send(ctx context.Context, intake model.Ref, key string, c *sourcev1.Command, noWait bool) (*writv1.SubmitResponse, error) {
+	res, err := s.cfg.Service.SubmitAs(ctx, intake.Tenant, model.Caller{Source: intake.ID}, &writv1.SubmitRequest{
 		Entity: &writv1.EntityRef{Kind: c.GetKind(), Id: c.GetId()}, IdempotencyKey: key, Command: c.GetCommand(), NoWait: noWait,
 	})
 	// Report a cancelled key as an invalid request. The usual HTTP status for a cancelled key, 410, would
 	// make the sender stop permanently.
-	if entity.ReasonOf(err) == entity.Cancelled {
-		err = entity.Errorf(entity.Invalid, "its key was cancelled")
+	if model.ReasonOf(err) == model.Cancelled {
+		err = model.Errorf(model.Invalid, "its key was cancelled")
 	}
 	return res, err
 }
@@ -270,7 +270,7 @@ func (s *Sources) earlierOutcome(ctx context.Context, tenant string, t translati
 		return nil, nil
 	}
 	if err != nil || res.GetOutcome().GetState() == writv1.OutcomeResponse_IN_FLIGHT {
-		return nil, entity.Errorf(entity.OutcomeUnknown, "it is not known whether an earlier copy of the webhook was executed: send it again")
+		return nil, model.Errorf(model.OutcomeUnknown, "it is not known whether an earlier copy of the webhook was executed: send it again")
 	}
 	answer := res.GetOutcome().GetOutcome()
 	if answer != nil {
@@ -281,6 +281,6 @@ func (s *Sources) earlierOutcome(ctx context.Context, tenant string, t translati
 
 // unreadable reports whether a webhook was refused because of its content.
 func unreadable(err error) bool {
-	reason := entity.ReasonOf(err)
-	return reason == entity.Invalid || reason == entity.TooLarge || reason == entity.KeyReused
+	reason := model.ReasonOf(err)
+	return reason == model.Invalid || reason == model.TooLarge || reason == model.KeyReused
 }

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sync/singleflight"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/api/auth"
 	writv1 "writ/proto/writ/v1"
 )
@@ -26,7 +26,7 @@ const (
 // Config holds the dependencies of a [Guard]. All fields must be set.
 type Config struct {
 	Credentials *auth.Credentials
-	Registry    *entity.Registry
+	Registry    *model.Registry
 	// Peers returns the other nodes that gossip considers alive.
 	Peers func() []string
 	// CaughtUp reports whether this node has caught up with the meta group since it started.
@@ -97,7 +97,7 @@ func (g *Guard) Check(ctx context.Context, tenant string, needs auth.Permission)
 	if err != nil || !v.hides {
 		return err
 	}
-	return entity.Errorf(entity.NotExecuted, "your token belongs to the tenant %q, which has no entities, but node %s has no tokens and serves the entities of the tenant %q: "+
+	return model.Errorf(model.NotExecuted, "your token belongs to the tenant %q, which has no entities, but node %s has no tokens and serves the entities of the tenant %q: "+
 		`to keep using those, give the token "tenant": %[3]q in the token table; if %[1]q is a new tenant, retry once all nodes have tokens`,
 		tenant, peer.name, auth.DefaultTenant).Retry(refreshInterval)
 }
@@ -125,7 +125,7 @@ func (g *Guard) hasAsked() bool {
 }
 
 func errUndecided() error {
-	return entity.Errorf(entity.NotExecuted, "this node has not yet learned whether the other nodes have tokens: retry, or call another node").Retry(refreshInterval)
+	return model.Errorf(model.NotExecuted, "this node has not yet learned whether the other nodes have tokens: retry, or call another node").Retry(refreshInterval)
 }
 
 // verdictOf returns a recent verdict. Concurrent calls of one tenant share a lookup.

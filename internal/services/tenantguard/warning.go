@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/syncutil"
 	"writ/internal/api/auth"
 )
@@ -72,7 +72,7 @@ const (
 
 // ScheduleWarning returns a text if a kind has a schedule in "default", and no token that may write belongs to it.
 // Otherwise it returns "".
-func (g *Guard) ScheduleWarning(def *entity.Definition) string {
+func (g *Guard) ScheduleWarning(def *model.Definition) string {
 	if !runsInDefault(def) || g.cfg.Credentials.HasWriter(auth.DefaultTenant) {
 		return ""
 	}
@@ -80,7 +80,7 @@ func (g *Guard) ScheduleWarning(def *entity.Definition) string {
 }
 
 // scheduledKinds returns the sorted names of the users' kinds that have a schedule in "default".
-func scheduledKinds(registry *entity.Registry) (kinds []string) {
+func scheduledKinds(registry *model.Registry) (kinds []string) {
 	for def := range registry.All() {
 		if !def.Internal() && runsInDefault(def) {
 			kinds = append(kinds, def.Name())
@@ -90,8 +90,8 @@ func scheduledKinds(registry *entity.Registry) (kinds []string) {
 	return kinds
 }
 
-func runsInDefault(def *entity.Definition) bool {
-	return slices.ContainsFunc(def.Schedules(), func(s entity.Schedule) bool { return s.Entity.Tenant == auth.DefaultTenant })
+func runsInDefault(def *model.Definition) bool {
+	return slices.ContainsFunc(def.Schedules(), func(s model.Schedule) bool { return s.Entity.Tenant == auth.DefaultTenant })
 }
 
 // logWarnings logs the warning when the node starts, and whenever the tokens or the schedules give a new reason.

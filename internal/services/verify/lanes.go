@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/internal/api/route"
 	"writ/persistence"
@@ -184,7 +184,7 @@ func (p *pass) ask(ctx context.Context, tree sharding.Tree, q question, names []
 }
 
 // other returns the entity at the other end of the lane.
-func (e laneEnd) other() entity.Ref {
+func (e laneEnd) other() model.Ref {
 	if e.class == Phantom {
 		return e.Source
 	}
@@ -209,7 +209,7 @@ func (p *pass) lookUpOwners(ctx context.Context, tree sharding.Tree, shard uint3
 		return err
 	})
 	if err != nil {
-		return nil, entity.Errorf(entity.NotExecuted, "the lanes of shard %d could not be read: %v", shard, err)
+		return nil, model.Errorf(model.NotExecuted, "the lanes of shard %d could not be read: %v", shard, err)
 	}
 	return ends, nil
 }
@@ -294,7 +294,7 @@ func (a *Auditor) Ends(ctx context.Context, store *persistence.Store, req *nodev
 		return a.fingerprints(ctx, store, req.GetShard(), req.GetFingerprints())
 	}
 	if len(req.GetLanes()) > maxLookup {
-		return nil, entity.Errorf(entity.Invalid, "%d lanes were requested, but the limit is %d", len(req.GetLanes()), maxLookup)
+		return nil, model.Errorf(model.Invalid, "%d lanes were requested, but the limit is %d", len(req.GetLanes()), maxLookup)
 	}
 	names := req.GetLanes()
 	a.metrics.lookups.Add(float64(len(names)))

@@ -4,7 +4,7 @@ import (
 	"context"
 	"testing"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
@@ -26,7 +26,7 @@ func (l leaders) LookupLanes(_ context.Context, req *nodev1.LookupLanesRequest) 
 // A deposed leader's store can still have a lane that its successor has removed.
 func TestAMissingMarkIsComparedWithTheLeadersLane(t *testing.T) {
 	t.Parallel()
-	name := persistence.LaneName{Source: entity.Ref{Kind: "a"}, Destination: entity.Ref{Kind: "b"}}
+	name := persistence.LaneName{Source: model.Ref{Kind: "a"}, Destination: model.Ref{Kind: "b"}}
 	read := &nodev1.AuditLane{Numbered: 3, Confirmed: 3}
 	for now, tt := range map[string]struct {
 		lane *nodev1.AuditLane

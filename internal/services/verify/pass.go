@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
@@ -33,7 +33,7 @@ type pass struct {
 func (p *pass) exclusively(ctx context.Context, work func() error) error {
 	p.store = p.replica.Store()
 	if p.store == nil {
-		return entity.Errorf(entity.NotExecuted, "shard %d is not open on node %s any more", p.replica.Shard(), p.node)
+		return model.Errorf(model.NotExecuted, "shard %d is not open on node %s any more", p.replica.Shard(), p.node)
 	}
 	if p.known == nil {
 		p.known = p.state(p.replica.Shard(), p.leadership.Term(), p.store)

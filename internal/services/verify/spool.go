@@ -8,7 +8,7 @@ import (
 	"os"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/task"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -58,7 +58,7 @@ type spoolName struct {
 func (a *Auditor) fingerprints(ctx context.Context, store *persistence.Store, shard uint32, query *nodev1.FingerprintQuery) (*nodev1.LookupLanesResponse, error) {
 	s := a.takeSpool(spoolName{shard, query.GetRun()})
 	if s == nil {
-		return nil, entity.Errorf(entity.NotExecuted, "shard %d is busy with other audits: retry", shard)
+		return nil, model.Errorf(model.NotExecuted, "shard %d is busy with other audits: retry", shard)
 	}
 	defer a.releaseSpool(s)
 	if !s.walk.over() {
@@ -149,7 +149,7 @@ func (s *spool) fill(ctx context.Context, store *persistence.Store, dir string) 
 	if err != nil {
 		return err
 	}
-	add := func(other entity.Ref, end laneEnd, position uint64) {
+	add := func(other model.Ref, end laneEnd, position uint64) {
 		shard := s.shards.Locate(other)
 		s.buffers[shard] = append(s.buffers[shard], fingerprint(s.run, end, position))
 		s.buffered++

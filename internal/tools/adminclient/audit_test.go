@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -101,7 +101,7 @@ func (c *troubled) AuditShard(context.Context, *nodev1.AuditShardRequest, ...grp
 	case !time.Now().Before(c.until):
 		return &nodev1.AuditShardResponse{ReplicasEqual: true, Lanes: &nodev1.LaneComparison{}}, nil
 	case c.first == nil:
-		return nil, rpc.ToStatus(entity.Errorf(entity.OutcomeUnknown, "the leader has changed"))
+		return nil, rpc.ToStatus(model.Errorf(model.OutcomeUnknown, "the leader has changed"))
 	}
 	return c.first, nil
 }

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/client"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 )
 
@@ -21,7 +21,7 @@ func TestReadable(t *testing.T) {
 	link := func(desc string) error {
 		return status.Error(codes.Unavailable, `connection error: desc = "`+desc+`"`)
 	}
-	noLeader := rpc.ToStatus(entity.Errorf(entity.NotExecuted, "shard 7 has no leader just now"))
+	noLeader := rpc.ToStatus(model.Errorf(model.NotExecuted, "shard 7 has no leader just now"))
 	for name, tt := range map[string]struct {
 		err  error
 		want string

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/certs"
@@ -91,14 +91,14 @@ func TestStatusPrefersANodeThatKnowsTheCluster(t *testing.T) {
 // ListLanes lists two lanes, except on n1, which is cut off.
 func (d *fakeNode) ListLanes(_ *nodev1.ListLanesRequest, stream grpc.ServerStreamingServer[nodev1.LaneInfo]) error {
 	if d.name == "n1" {
-		return rpc.ToStatus(entity.Errorf(entity.NotExecuted, "no leader"))
+		return rpc.ToStatus(model.Errorf(model.NotExecuted, "no leader"))
 	}
 	return errors.Join(stream.Send(&nodev1.LaneInfo{}), stream.Send(&nodev1.LaneInfo{}))
 }
 
 func (d *fakeNode) ListJobs(context.Context, *nodev1.ListJobsRequest) (*nodev1.ListJobsResponse, error) {
 	if d.name == "n1" {
-		return nil, rpc.ToStatus(entity.Errorf(entity.NotExecuted, "no leader"))
+		return nil, rpc.ToStatus(model.Errorf(model.NotExecuted, "no leader"))
 	}
 	return &nodev1.ListJobsResponse{}, nil
 }
@@ -120,7 +120,7 @@ func TestListingAsksAnotherNode(t *testing.T) {
 // A change fails only if no attempt can have taken effect.
 func TestChangeInDoubtIsNoFailure(t *testing.T) {
 	t.Parallel()
-	lost, leaderless, refused := entity.Errorf(entity.OutcomeUnknown, "lost"), entity.Errorf(entity.NotExecuted, "no leader"), entity.Errorf(entity.Invalid, "no")
+	lost, leaderless, refused := model.Errorf(model.OutcomeUnknown, "lost"), model.Errorf(model.NotExecuted, "no leader"), model.Errorf(model.Invalid, "no")
 	for name, tt := range map[string]struct {
 		answers       []error
 		fails, doubts bool

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/keepalive"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/base/socket"
 	"writ/base/syncutil"
@@ -29,7 +29,7 @@ func (r *laggingReplica) CompactReplica(ctx context.Context, _ *nodev1.CompactRe
 	if r.calls.Add(1) > quickRefusals {
 		syncutil.Sleep(ctx, time.Minute)
 	}
-	return nil, rpc.ToStatus(entity.Errorf(entity.NotExecuted, "it has not caught up with a leader"))
+	return nil, rpc.ToStatus(model.Errorf(model.NotExecuted, "it has not caught up with a leader"))
 }
 
 func TestOnlyQuickRefusalsOfACompactionAreRepeated(t *testing.T) {

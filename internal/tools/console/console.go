@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -37,7 +37,7 @@ const ownHeader = "Writ-Console"
 type Config struct {
 	// Conn is a connection to this node's own gRPC server.
 	Conn                   grpc.ClientConnInterface
-	Registry               *entity.Registry
+	Registry               *model.Registry
 	Node, Cluster, Version string
 }
 

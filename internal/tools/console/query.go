@@ -6,7 +6,6 @@ import (
 	"net/url"
 
 	"writ/base/commandjson"
-	"writ/base/entityext"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -35,7 +34,7 @@ func (c *console) query(ctx context.Context, q url.Values) (any, error) {
 	}
 	fields, err := commandjson.Parse([]byte(cmp.Or(q.Get("data"), "{}")))
 	if err == nil {
-		req.Query, err = commandjson.Command(entityext.Of(c.Registry).Types(ref.GetKind()), name, fields)
+		req.Query, err = commandjson.Command(c.Registry.Types(ref.GetKind()), name, fields)
 	}
 	if err != nil {
 		return nil, invalid("the fields of %s: %v", name, err)

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"writ/actors/apps/schema"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/node/workersink"
 	"writ/internal/services/impact"
 	nodev1 "writ/proto/writ/node/v1"
@@ -12,7 +12,7 @@ import (
 
 // ImpactOfBinary returns what this binary's kinds would do to sinks, sources and apps. The registry also has the kinds
 // of all apps.
-func ImpactOfBinary(ctx context.Context, admin nodev1.AdminServiceClient, history *schema.History, registry *entity.Registry) ([]schema.Change, error) {
+func ImpactOfBinary(ctx context.Context, admin nodev1.AdminServiceClient, history *schema.History, registry *model.Registry) ([]schema.Change, error) {
 	res, err := admin.Status(ctx, &nodev1.StatusRequest{})
 	if err != nil {
 		return nil, err

@@ -11,7 +11,7 @@ import (
 
 	"writ/actors/apps/saga"
 	"writ/actors/apps/schema"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/syncutil"
 	"writ/internal/services/jobs"
 	"writ/internal/tools/adminclient"
@@ -72,7 +72,7 @@ func Read(ctx context.Context, cluster *adminclient.Cluster, skipCount bool) (*s
 }
 
 func denied(err error) bool {
-	return adminclient.ReasonOf(status.Convert(err)) == string(entity.Denied)
+	return adminclient.ReasonOf(status.Convert(err)) == string(model.Denied)
 }
 
 // readHistory returns a cluster that has only its history.
@@ -92,7 +92,7 @@ func count(ctx context.Context, c *schema.Cluster, tenants nodev1.TenantServiceC
 	switch st := status.Convert(err); {
 	case err == nil:
 		c.Stored, c.Uncounted = res.GetKinds(), ""
-	case adminclient.ReasonOf(st) == string(entity.Invalid):
+	case adminclient.ReasonOf(st) == string(model.Invalid):
 		c.Uncounted = adminclient.Readable(err).Error()
 	default:
 		return err

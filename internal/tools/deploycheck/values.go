@@ -6,7 +6,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/apps/schema"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -23,7 +23,7 @@ func CheckValues(ctx context.Context, cluster *adminclient.Cluster, descriptors 
 		switch st := status.Convert(err); {
 		case denied(err):
 			return found, `the token needs the permission "deploy" or "view"`, nil
-		case adminclient.ReasonOf(st) == string(entity.Invalid):
+		case adminclient.ReasonOf(st) == string(model.Invalid):
 			return found, adminclient.Readable(err).Error(), nil
 		case err != nil:
 			return nil, "", err

@@ -14,7 +14,7 @@ import (
 	"writ/internal/tools/adminclient"
 
 	"writ/actors/apps/saga"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -167,7 +167,7 @@ func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen
 		x.decide("Key %q: %s was executed once, accepted %s, and produced version %d.", key, k.GetCommandType(), ago(k.GetAcceptedAt()), outcome.GetVersion())
 	case recordv1.Outcome_REJECTED:
 		why := refusalText(&recordv1.Refusal{Reason: outcome.GetReason(), Message: outcome.GetMessage()})
-		if entity.Unfinished(outcome.GetReason()) {
+		if model.Unfinished(outcome.GetReason()) {
 			x.decide("Key %q: %s was accepted %s and deferred its reply, which ended without a result: %s. "+
 				"It may have taken effect, so do not send it with a new key. Every retry gets this answer.",
 				key, k.GetCommandType(), ago(k.GetAcceptedAt()), why)

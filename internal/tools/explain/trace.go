@@ -9,7 +9,7 @@ import (
 	"writ/base/textutil"
 	"writ/internal/tools/adminclient"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -86,7 +86,7 @@ func commandHop(key string, seen *nodev1.InspectResponse, text string, target *H
 	}
 	if stored := seen.GetKey(); stored != nil {
 		hop.State = adminclient.State(strings.ToLower(stored.GetOutcome().GetDecision().String()))
-		if entity.Unfinished(stored.GetOutcome().GetReason()) {
+		if model.Unfinished(stored.GetOutcome().GetReason()) {
 			hop.State = "unknown"
 		}
 		target.Via, hop.Next = stored.GetKey().GetCommandType(), []*Hop{target}

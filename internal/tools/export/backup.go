@@ -16,7 +16,7 @@ import (
 
 	"writ/actors/apps/journal"
 	"writ/actors/apps/stored"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence"
 	journalv1 "writ/proto/writ/journal/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -34,14 +34,14 @@ type Backup struct {
 	Files []string
 	// Kinds are the binary's kinds. They are used to convert old states with entity.Upgrade, in the same way
 	// as when entities are listed.
-	Kinds []entity.Definer
+	Kinds []model.Definer
 }
 
 // backupReader exports one shard file after the other.
 type backupReader struct {
 	sel   Selection
 	w     *Writer
-	defs  map[string]*entity.Definition
+	defs  map[string]*model.Definition
 	store persistence.Orphan
 	// done and total count the selected entities.
 	done, total int
@@ -50,7 +50,7 @@ type backupReader struct {
 // FromBackup exports shard files. The lines of each entity are adjacent. If the selected tenant or a selected
 // kind has no entities, its name may be misspelled, so FromBackup fails before it writes anything.
 func FromBackup(ctx context.Context, from Backup, sel Selection, w *Writer) error {
-	r := &backupReader{sel: sel, w: w, defs: map[string]*entity.Definition{}}
+	r := &backupReader{sel: sel, w: w, defs: map[string]*model.Definition{}}
 	for _, k := range from.Kinds {
 		r.defs[k.Definition().Name()] = k.Definition()
 	}
@@ -136,13 +136,13 @@ func (r *backupReader) entity(ctx context.Context, l Line, state *anypb.Any) err
 	if state.MessageIs(&sinkv1.Ledger{}) {
 		return nil
 	}
-	ref := entity.Ref{Tenant: l.Tenant, Kind: l.Kind, ID: l.ID}
-	all := journal.Reader(func(from, to string) (*entity.Entry, error) { return r.store.FirstEntry(ref, from, to) })
+	ref := model.Ref{Tenant: l.Tenant, Kind: l.Kind, ID: l.ID}
+	all := journal.Reader(func(from, to string) (*model.Entry, error) { return r.store.FirstEntry(ref, from, to) })
 	header, err := all.Header()
 	if err != nil {
 		return err
 	}
-	tables := entity.Entries(all)
+	tables := model.Entries(all)
 	// An entity of a read model can hold data for several revisions. Export only the revision that reads of
 	// the entity currently return.
 	if len(header.GetSlots()) > 0 || header.GetShown() > 0 {
@@ -178,7 +178,7 @@ func (r *backupReader) upgraded(kind string, state *anypb.Any) proto.Message {
 	return state
 }
 
-func (r *backupReader) tables(ctx context.Context, l Line, tables entity.Entries) error {
+func (r *backupReader) tables(ctx context.Context, l Line, tables model.Entries) error {
 	l.Part = PartTable
 	for from := ""; ; {
 		e, err := tables.First(from, journal.Hidden)

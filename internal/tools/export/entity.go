@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"writ/actors/apps/journal"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -14,7 +14,7 @@ import (
 
 // ReadEntity returns the state and the table entries that the verified shard files of a backup hold for one entity.
 // It fails if they are larger than maxBytes.
-func ReadEntity(files []string, ref entity.Ref, maxBytes int) (state *recordv1.Payload, entries []*nodev1.TableEntry, err error) {
+func ReadEntity(files []string, ref model.Ref, maxBytes int) (state *recordv1.Payload, entries []*nodev1.TableEntry, err error) {
 	for _, file := range files {
 		store, err := persistence.ReopenOrphan(file)
 		if err != nil {
@@ -28,7 +28,7 @@ func ReadEntity(files []string, ref entity.Ref, maxBytes int) (state *recordv1.P
 	return nil, nil, fmt.Errorf("the backup has no state of %s: check the tenant and the ID, or choose another time with --at", ref)
 }
 
-func readEntity(store persistence.Orphan, ref entity.Ref, maxBytes int) (*recordv1.Payload, []*nodev1.TableEntry, error) {
+func readEntity(store persistence.Orphan, ref model.Ref, maxBytes int) (*recordv1.Payload, []*nodev1.TableEntry, error) {
 	rec, err := store.Entity(ref)
 	if err != nil || rec.GetDeleted() || rec.GetState() == nil {
 		return nil, nil, err

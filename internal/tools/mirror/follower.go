@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/apps/stored"
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/syncutil"
 	"writ/internal/services/query"
 	"writ/internal/tools/adminclient"
@@ -127,7 +127,7 @@ func (f *follower) follow(ctx context.Context, t *table) error {
 	defer end()
 	for opened := time.Now(); f.kind.Load() == t.kind && (t.at.copying || time.Since(opened) < maxStreamAge); {
 		b, err := changes.next()
-		if err != nil && adminclient.ReasonOf(status.Convert(err)) == string(entity.Expired) {
+		if err != nil && adminclient.ReasonOf(status.Convert(err)) == string(model.Expired) {
 			f.log.Warn("the cluster has refused the cursor", slog.Any("error", err))
 			f.unusable = t.at.cursor
 			return nil

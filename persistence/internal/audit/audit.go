@@ -8,7 +8,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
@@ -232,7 +232,7 @@ func (a *auditor) emitters() error {
 	if a.balance == 0 {
 		return nil
 	}
-	var emitter entity.Ref
+	var emitter model.Ref
 	var numbered uint64
 	// An emitter's lanes are stored next to each other.
 	err := a.Each(codec.LanesBucket, "", func(key string, value []byte) error {
@@ -254,8 +254,8 @@ func (a *auditor) emitters() error {
 	return err
 }
 
-func (a *auditor) emitter(ref entity.Ref, numbered uint64) {
-	if ref == (entity.Ref{}) {
+func (a *auditor) emitter(ref model.Ref, numbered uint64) {
+	if ref == (model.Ref{}) {
 		return
 	}
 	key := codec.StateKey(ref)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/sharding"
 )
 
@@ -18,7 +18,7 @@ func words(v any) string { return strings.ReplaceAll(fmt.Sprintf("%+q", v), "<ni
 
 func TestKeysComeApartAgain(t *testing.T) {
 	t.Parallel()
-	law := func(a, b entity.Ref, rest string) bool {
+	law := func(a, b model.Ref, rest string) bool {
 		first, second, left, err := CutLane(LaneKey(a, b) + rest)
 		return err == nil && first == a && second == b && left == rest
 	}
@@ -35,11 +35,11 @@ func TestKeysComeApartAgain(t *testing.T) {
 // Different entities never share a key, wherever the parts are cut.
 func TestKeysAreUnambiguous(t *testing.T) {
 	t.Parallel()
-	law := func(a, b entity.Ref) bool { return a == b || StateKey(a) != StateKey(b) }
+	law := func(a, b model.Ref) bool { return a == b || StateKey(a) != StateKey(b) }
 	if err := quick.Check(law, nil); err != nil {
 		t.Error(err)
 	}
-	if a, b := (entity.Ref{Tenant: "ab", Kind: "c"}), (entity.Ref{Tenant: "a", Kind: "bc"}); StateKey(a) == StateKey(b) {
+	if a, b := (model.Ref{Tenant: "ab", Kind: "c"}), (model.Ref{Tenant: "a", Kind: "bc"}); StateKey(a) == StateKey(b) {
 		t.Error("two entities have one key")
 	}
 }
@@ -47,7 +47,7 @@ func TestKeysAreUnambiguous(t *testing.T) {
 // The prefix of an entity's keys is what sharding hashes.
 func TestNamesAreHashedAsShardingDoes(t *testing.T) {
 	t.Parallel()
-	law := func(r entity.Ref) bool {
+	law := func(r model.Ref) bool {
 		n := Name{[]byte(r.Tenant), []byte(r.Kind), []byte(r.ID)}
 		return xxhash.Sum64(AppendName(nil, n)) == sharding.Hash(r) && bytes.Equal(AppendName(nil, n), AppendRef(nil, r)) && n.Ref() == r
 	}

@@ -16,14 +16,14 @@ import (
 )
 
 // fullSized returns a model with the sizes of a node.
-func fullSized(t *testing.T) *model {
+func fullSized(t *testing.T) *oracle {
 	t.Helper()
-	m := newModel(t, 1)
+	m := newOracle(t, 1)
 	m.file.Sizes = SizesFor(2 << 20)
 	return m
 }
 
-func (m *model) noise(size int) []byte {
+func (m *oracle) noise(size int) []byte {
 	b := make([]byte, size)
 	for i := range b {
 		b[i] = byte(m.random.Uint32())
@@ -32,7 +32,7 @@ func (m *model) noise(size int) []byte {
 }
 
 // fill writes some entries of an entity.
-func (m *model) fill(id, entries int, value func() []byte) {
+func (m *oracle) fill(id, entries int, value func() []byte) {
 	changes := map[string][]byte{}
 	for i := range entries {
 		changes[name(id)+strconv.Itoa(i)] = value()
@@ -42,13 +42,13 @@ func (m *model) fill(id, entries int, value func() []byte) {
 
 func deleted() []byte { return nil }
 
-func (m *model) mergeAll() {
+func (m *oracle) mergeAll() {
 	for m.file.Status().MergeBytes > 0 {
 		m.adopt(m.file.Merge())
 	}
 }
 
-func (m *model) storedBytes() int64 {
+func (m *oracle) storedBytes() int64 {
 	t := m.file.version.buckets[bucket]
 	_, stored := t.sizes()
 	return stored + t.blobUsed

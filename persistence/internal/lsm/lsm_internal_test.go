@@ -15,7 +15,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	bolt "go.etcd.io/bbolt"
 
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/system"
 	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/codec"
@@ -28,8 +28,8 @@ import (
 
 const bucket = codec.TablesBucket
 
-// model changes a file and a plain map alike.
-type model struct {
+// oracle changes a file and a plain map alike.
+type oracle struct {
 	t      *testing.T
 	random *rand.Rand
 	path   string
@@ -64,7 +64,7 @@ func TestTreesAgreeWithAMap(t *testing.T) {
 	for _, seed := range seeds {
 		t.Run(fmt.Sprint("SEED=", seed), func(t *testing.T) {
 			t.Parallel()
-			m := newModel(t, seed)
+			m := newOracle(t, seed)
 			for range 400 {
 				m.step()
 				m.compare(m.file.NewReader(), m.want)
@@ -74,9 +74,9 @@ func TestTreesAgreeWithAMap(t *testing.T) {
 	}
 }
 
-func newModel(t *testing.T, seed uint64) *model {
+func newOracle(t *testing.T, seed uint64) *oracle {
 	t.Helper()
-	m := &model{
+	m := &oracle{
 		t: t, random: rand.New(rand.NewPCG(seed, 0)), path: filepath.Join(virtual.TempDir(t), "shard"),
 		want: map[string][]byte{}, pinned: map[layout.Reader]map[string][]byte{},
 	}
@@ -87,7 +87,7 @@ func newModel(t *testing.T, seed uint64) *model {
 }
 
 // openDB draws new sizes each time, because a file must not depend on them.
-func (m *model) openDB() (layout.DB, Options) {
+func (m *oracle) openDB() (layout.DB, Options) {
 	var db layout.DB
 	var err error
 	db.Bolt, err = bolt.Open(m.path, 0o600, &bolt.Options{OpenFile: func(path string, flag int, mode os.FileMode) (_ *os.File, err error) {
@@ -104,7 +104,7 @@ func (m *model) openDB() (layout.DB, Options) {
 	}
 }
 
-func (m *model) close() {
+func (m *oracle) close() {
 	for r := range m.pinned {
 		r.Close()
 	}
@@ -114,7 +114,7 @@ func (m *model) close() {
 }
 
 // reopen also verifies the whole file.
-func (m *model) reopen() {
+func (m *oracle) reopen() {
 	m.close()
 	db, options := m.openDB()
 	info, err := db.Raw.Stat()
@@ -133,14 +133,14 @@ func (m *model) reopen() {
 }
 
 func name(id int) string {
-	return string(codec.AppendRef(nil, entity.Ref{Tenant: "t", Kind: "k", ID: strconv.Itoa(id)}))
+	return string(codec.AppendRef(nil, model.Ref{Tenant: "t", Kind: "k", ID: strconv.Itoa(id)}))
 }
 
 func queueKey(i int) string { return fmt.Sprintf("%sq%06d", name(0), i) }
 
-func (m *model) anyKey() string { return name(m.random.IntN(12)) + strconv.Itoa(m.random.IntN(40)) }
+func (m *oracle) anyKey() string { return name(m.random.IntN(12)) + strconv.Itoa(m.random.IntN(40)) }
 
-func (m *model) value() []byte {
+func (m *oracle) value() []byte {
 	value := make([]byte, []int{0, 10, 40, 100, 300, 10_000}[m.random.IntN(5+m.random.IntN(8)/7)]+m.random.IntN(2))
 	for i := range len(value) * m.random.IntN(2) { // half of the values can be compressed
 		value[i] = byte(m.random.Uint32())
@@ -149,7 +149,7 @@ func (m *model) value() []byte {
 }
 
 // changes returns random writes and deletions. A nil value deletes its key.
-func (m *model) changes() map[string][]byte {
+func (m *oracle) changes() map[string][]byte {
 	changes := map[string][]byte{}
 	for range m.random.IntN(30) {
 		if key := m.anyKey(); m.random.IntN(3) == 0 {
@@ -172,7 +172,7 @@ func (m *model) changes() map[string][]byte {
 }
 
 // write passes changes to the file, and returns the content that they lead to.
-func (m *model) write(changes map[string][]byte) (*File, map[string][]byte, error) {
+func (m *oracle) write(changes map[string][]byte) (*File, map[string][]byte, error) {
 	var digest xxhash.Digest
 	level, next := memtable.NewLevel(), maps.Clone(m.want)
 	for key, value := range changes {
@@ -192,18 +192,18 @@ func (m *model) write(changes map[string][]byte) (*File, map[string][]byte, erro
 	return file, next, err
 }
 
-func (m *model) flush(changes map[string][]byte) {
+func (m *oracle) flush(changes map[string][]byte) {
 	file, next, err := m.write(changes)
 	m.adopt(file, err)
 	m.want = next
 }
 
-func (m *model) adopt(file *File, err error) {
+func (m *oracle) adopt(file *File, err error) {
 	must(m.t, err)
 	m.file = file
 }
 
-func (m *model) step() {
+func (m *oracle) step() {
 	switch n := m.random.IntN(100); {
 	case n < 25:
 		m.flush(m.changes())
@@ -235,7 +235,7 @@ func (m *model) step() {
 }
 
 // failWrite fills the disk in the middle of a flush, which may have staged some of its extents.
-func (m *model) failWrite() {
+func (m *oracle) failWrite() {
 	info, err := m.file.db.Raw.Stat()
 	must(m.t, err)
 	m.file.db.Bolt.MaxSize = int(info.Size()) + m.random.IntN(64<<10)
@@ -249,7 +249,7 @@ func (m *model) failWrite() {
 	m.reopen()
 }
 
-func (m *model) checkSizes() {
+func (m *oracle) checkSizes() {
 	var want, got int64
 	for key, value := range m.want {
 		want += int64(len(key) + len(value))
@@ -274,7 +274,7 @@ func load(r layout.Reader, v layout.Value) []byte {
 	return slices.Concat(r.Load(v, 0, middle), r.Load(v, middle, v.LargeSize))
 }
 
-func (m *model) compare(r layout.Reader, want map[string][]byte) {
+func (m *oracle) compare(r layout.Reader, want map[string][]byte) {
 	for range 10 {
 		key := m.anyKey()
 		if got := load(r, r.Get(bucket, key)); !bytes.Equal(got, want[key]) || (got == nil) != (want[key] == nil) {
@@ -288,7 +288,7 @@ func (m *model) compare(r layout.Reader, want map[string][]byte) {
 }
 
 // compareCursor moves a cursor forwards and backwards, with and without an end.
-func (m *model) compareCursor(r layout.Reader, prefix string, keys []string, want map[string][]byte) {
+func (m *oracle) compareCursor(r layout.Reader, prefix string, keys []string, want map[string][]byte) {
 	c := r.Cursor(bucket, 0, prefix)
 	if c == nil {
 		if len(keys) > 0 {
@@ -316,7 +316,7 @@ func (m *model) compareCursor(r layout.Reader, prefix string, keys []string, wan
 }
 
 // deleteAll requires that merges and sweeps come to an end, and leave nothing.
-func (m *model) deleteAll() {
+func (m *oracle) deleteAll() {
 	m.reopen()
 	changes := map[string][]byte{}
 	for key := range m.want {
@@ -340,7 +340,7 @@ func FuzzCatalog(f *testing.F) {
 	f.Add(uint16(0), []byte{})
 	f.Add(uint16(14), []byte{0xff, 0x01})
 	f.Fuzz(func(t *testing.T, at uint16, patch []byte) {
-		m := newModel(t, 1)
+		m := newOracle(t, 1)
 		m.flush(m.changes())
 		m.flush(m.changes())
 		good := m.file.version.encode(m.file.nextID, m.file.sum)

@@ -1,7 +1,7 @@
 package machine
 
 import (
-	"writ/actors/entity"
+	"writ/base/model"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
@@ -20,7 +20,7 @@ func (sm *Machine) Edit(v *shardfile.View) Editor {
 // RaiseLane advances the emitter's side of a lane to the position "applied", which the destination has
 // already reached. All events up to that position then count as sent and acknowledged, and are deleted from
 // the outbox.
-func (e Editor) RaiseLane(source, destination entity.Ref, applied uint64) error {
+func (e Editor) RaiseLane(source, destination model.Ref, applied uint64) error {
 	sm, key := e.sm, codec.LaneKey(source, destination)
 	old, lane := sm.lane(key)
 	if !old.Exists() && sm.Rules().RemovesIdleLanes() {
@@ -52,7 +52,7 @@ func (e Editor) RaiseLane(source, destination entity.Ref, applied uint64) error 
 
 // RaiseMark advances a lane's applied mark to the position "acked", which the emitter has recorded as
 // acknowledged. It records the missing events as skipped by the destination.
-func (e Editor) RaiseMark(source, destination entity.Ref, acked uint64) error {
+func (e Editor) RaiseMark(source, destination model.Ref, acked uint64) error {
 	sm, key := e.sm, codec.LaneKey(destination, source)
 	old := sm.view.Get(codec.AppliedBucket, key)
 	mark, err := codec.ParseMark(old.Value)
@@ -63,7 +63,7 @@ func (e Editor) RaiseMark(source, destination entity.Ref, acked uint64) error {
 }
 
 // CountSkipped adds to the number of a lane's skipped events.
-func (e Editor) CountSkipped(source, destination entity.Ref, events uint64) {
+func (e Editor) CountSkipped(source, destination model.Ref, events uint64) {
 	sm, key := e.sm, codec.LaneKey(source, destination)
 	old, lane := sm.lane(key)
 	lane.Skipped += events
@@ -73,14 +73,14 @@ func (e Editor) CountSkipped(source, destination entity.Ref, events uint64) {
 
 // PutEntity overwrites an entity's stored record. It keeps the hash of the state bucket correct, but updates
 // nothing else that depends on the record.
-func (e Editor) PutEntity(ref entity.Ref, record []byte) {
+func (e Editor) PutEntity(ref model.Ref, record []byte) {
 	key := codec.StateKey(ref)
 	e.sm.put(codec.StateBucket, key, record, e.sm.view.Get(codec.StateBucket, key))
 }
 
 // AdvanceMark moves a lane's applied mark forward to the given position, without counting any event as
 // applied or skipped.
-func (e Editor) AdvanceMark(source, destination entity.Ref, position uint64) error {
+func (e Editor) AdvanceMark(source, destination model.Ref, position uint64) error {
 	sm, key := e.sm, codec.LaneKey(destination, source)
 	old := sm.view.Get(codec.AppliedBucket, key)
 	mark, err := codec.ParseMark(old.Value)
@@ -92,7 +92,7 @@ func (e Editor) AdvanceMark(source, destination entity.Ref, position uint64) err
 }
 
 // ParkLane stops an existing lane until an operator acts.
-func (e Editor) ParkLane(source, destination entity.Ref, reason string) {
+func (e Editor) ParkLane(source, destination model.Ref, reason string) {
 	sm, key := e.sm, codec.LaneKey(source, destination)
 	old, lane := sm.lane(key)
 	before := lane

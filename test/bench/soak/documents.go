@@ -13,6 +13,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
@@ -67,7 +68,7 @@ func writeDocuments(documents, shards int) shardWriter {
 				Entity: protoref.Of(ref), Mutations: []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: stored}},
 				Key: &recordv1.Key{
 					CommandType: stored.GetType(), Key: []byte(key), AcceptedAt: now.UnixNano(), ExpiresAt: logTime + int64(window),
-					FingerprintAlgorithm: entity.FingerprintAlgorithm, Fingerprint: entity.Fingerprints(state),
+					FingerprintAlgorithm: model.FingerprintAlgorithm, Fingerprint: model.Fingerprints(state),
 				},
 				Outcome: &recordv1.Outcome{Decision: recordv1.Outcome_EXECUTED, Reply: reply, Version: 1},
 			}, errors.Join(stateErr, replyErr)

@@ -22,6 +22,7 @@ import (
 	"writ/actors/account"
 	"writ/actors/client"
 	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/persistence"
 	"writ/persistence/replica"
@@ -143,7 +144,7 @@ func (o *oldKeys) owner(shard, i int) (entity.Ref, uint64) {
 }
 
 func (o *oldKeys) write(ctx context.Context, shard int, path string) error {
-	fingerprint := entity.Fingerprints(o.deposit)
+	fingerprint := model.Fingerprints(o.deposit)
 	return applyCommits(ctx, path, o.perShard, func(i int, logTime int64) (*recordv1.Commit, error) {
 		return o.commit(shard, i, logTime, fingerprint)
 	})
@@ -201,7 +202,7 @@ func (o *oldKeys) commit(shard, i int, logTime int64, fingerprint []byte) (*reco
 		Mutations: []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: state}},
 		Key: &recordv1.Key{
 			CommandType: string(proto.MessageName(o.deposit)), Key: []byte(o.key(shard, i)),
-			FingerprintAlgorithm: entity.FingerprintAlgorithm, Fingerprint: fingerprint,
+			FingerprintAlgorithm: model.FingerprintAlgorithm, Fingerprint: fingerprint,
 			AcceptedAt: o.now.Add(-o.age(i)).UnixNano(), ExpiresAt: logTime + int64((window - o.age(i)).Truncate(time.Hour)),
 		},
 		Outcome: &recordv1.Outcome{Decision: recordv1.Outcome_EXECUTED, Reply: state, Version: version},

@@ -20,6 +20,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/base/format"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
@@ -85,7 +86,7 @@ func (s *shard) command(id string, replyBytes int, changes ...*recordv1.Mutation
 		Entity: protoref.Of(docRef(id)), BaseVersion: s.versions[id] - 1,
 		Mutations: append(changes, &recordv1.Mutation{Bucket: recordv1.Bucket_STATE, Value: s.value(20)}),
 		Key: &recordv1.Key{
-			CommandType: "soak.Command", Key: []byte(client.NewKey()), FingerprintAlgorithm: entity.FingerprintAlgorithm,
+			CommandType: "soak.Command", Key: []byte(client.NewKey()), FingerprintAlgorithm: model.FingerprintAlgorithm,
 			Fingerprint: s.value(16).GetData(), AcceptedAt: int64(s.logTime) + 1, ExpiresAt: int64(s.logTime + window + 1),
 		},
 		Outcome: &recordv1.Outcome{Decision: recordv1.Outcome_EXECUTED, Reply: s.value(replyBytes), Version: s.versions[id]},

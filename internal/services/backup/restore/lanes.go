@@ -5,8 +5,8 @@ import (
 	"context"
 	"errors"
 
-	"writ/actors/entity"
 	"writ/base/metastate"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/internal/services/verify"
 	"writ/persistence"
@@ -26,10 +26,10 @@ type stores struct {
 	// floors holds the original lane floor of each emitter that has had a lane repaired. A lane floor is an
 	// upper bound on the sequence numbers that the emitter's removed lanes have used. A repair raises the
 	// stored floor, so the original is kept here.
-	floors map[entity.Ref]uint64
+	floors map[model.Ref]uint64
 }
 
-func (all stores) of(ref entity.Ref) persistence.Orphan {
+func (all stores) of(ref model.Ref) persistence.Orphan {
 	i, _ := all.shards.Index(all.shards.Locate(ref))
 	return all.open[i]
 }
@@ -37,7 +37,7 @@ func (all stores) of(ref entity.Ref) persistence.Orphan {
 // reconcileAll repairs the lanes of all shards, and finds out whether removed lanes hide further differences.
 // A removed lane leaves only its share of the shards' totals, so those are compared with the former cluster's.
 func (all stores) reconcileAll(ctx context.Context, former *nodev1.MetaState, r *Report) error {
-	all.floors = map[entity.Ref]uint64{}
+	all.floors = map[model.Ref]uint64{}
 	for _, store := range all.open {
 		events, err := store.PurgedEvents()
 		if err != nil {

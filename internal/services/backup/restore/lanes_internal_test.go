@@ -10,8 +10,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/base/format/former"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
@@ -20,7 +20,7 @@ import (
 
 // laneHistory returns the records of a lane from shard 0 to shard 1 that carries an event, is removed at
 // both ends, and does the same again. The given step removes its marks. Record i has the log time i + 1.
-func laneHistory(from, to entity.Ref, removeMark recordv1.Purge_Step) (source, destination []*recordv1.Record) {
+func laneHistory(from, to model.Ref, removeMark recordv1.Purge_Step) (source, destination []*recordv1.Record) {
 	a, b := protoref.Of(from), protoref.Of(to)
 	commit := func(c *recordv1.Commit) *recordv1.Record {
 		return &recordv1.Record{Body: &recordv1.Record_Commit{Commit: c}}
@@ -66,9 +66,9 @@ func storeWith(t *testing.T, shard uint32, records []*recordv1.Record) persisten
 
 func TestForcedRecoveryOfIdleLanes(t *testing.T) {
 	t.Parallel()
-	var ends [2]entity.Ref
+	var ends [2]model.Ref
 	for i := range 20 {
-		ref := entity.Ref{Tenant: "t", Kind: "k", ID: fmt.Sprint(i)}
+		ref := model.Ref{Tenant: "t", Kind: "k", ID: fmt.Sprint(i)}
 		ends[sharding.Locate(2, ref)] = ref
 	}
 	for _, c := range []struct {

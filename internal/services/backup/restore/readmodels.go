@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/apps/journal"
-	"writ/actors/entity"
 	"writ/base/format/former"
+	"writ/base/model"
 	"writ/base/protoref"
 	"writ/persistence"
 	journalv1 "writ/proto/writ/journal/v1"
@@ -35,7 +35,7 @@ func (m ReadModel) String() string {
 // does not know the application's kinds, so it recognizes a read model by the revisions in the stored data.
 func (all stores) markReadModels(r *Report) error {
 	events, revisions := map[journal.Model]uint64{}, map[journal.Model]map[uint32]bool{}
-	note := func(ref entity.Ref) error {
+	note := func(ref model.Ref) error {
 		return all.findRevisions(ref, func(kind string, revision uint32) {
 			m := journal.Model{Tenant: ref.Tenant, Kind: kind}
 			if revisions[m] == nil {
@@ -63,7 +63,7 @@ func (all stores) markReadModels(r *Report) error {
 	for _, m := range slices.SortedFunc(maps.Keys(events), func(a, b journal.Model) int {
 		return cmp.Or(cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Kind, b.Kind))
 	}) {
-		ref, ledger := entity.Ref{Tenant: m.Tenant, Kind: journal.LedgerKind, ID: journal.LedgerID}, &journalv1.Ledger{}
+		ref, ledger := model.Ref{Tenant: m.Tenant, Kind: journal.LedgerKind, ID: journal.LedgerID}, &journalv1.Ledger{}
 		stored, err := all.of(ref).Entity(ref)
 		if err = errors.Join(err, proto.Unmarshal(stored.GetState().GetData(), ledger)); err != nil {
 			return err
@@ -90,8 +90,8 @@ func (all stores) markReadModels(r *Report) error {
 }
 
 // findRevisions yields the revisions of the read models that an entity feeds, or that it is a part of.
-func (all stores) findRevisions(ref entity.Ref, yield func(kind string, revision uint32)) error {
-	header, err := journal.Reader(func(from, to string) (*entity.Entry, error) { return all.of(ref).FirstEntry(ref, from, to) }).Header()
+func (all stores) findRevisions(ref model.Ref, yield func(kind string, revision uint32)) error {
+	header, err := journal.Reader(func(from, to string) (*model.Entry, error) { return all.of(ref).FirstEntry(ref, from, to) }).Header()
 	for _, j := range header.GetJournals() {
 		for _, at := range j.GetPositions() {
 			yield(at.GetKind(), at.GetRevision())
@@ -104,7 +104,7 @@ func (all stores) findRevisions(ref entity.Ref, yield func(kind string, revision
 }
 
 // commitState replaces an entity's state by applying one more log entry to its shard.
-func commitState(store persistence.Orphan, ref entity.Ref, version uint64, state proto.Message) error {
+func commitState(store persistence.Orphan, ref model.Ref, version uint64, state proto.Message) error {
 	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(state)
 	if err != nil {
 		return err

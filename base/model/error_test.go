@@ -1,4 +1,4 @@
-package entity_test
+package model_test
 
 import (
 	"errors"
@@ -7,17 +7,17 @@ import (
 	"testing"
 	"time"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 func TestCodesOfRejections(t *testing.T) {
 	t.Parallel()
-	allowed := map[entity.Code]bool{
-		entity.NotFound: true, entity.AlreadyExists: true, entity.PermissionDenied: true,
-		entity.FailedPrecondition: true, entity.OutOfRange: true,
+	allowed := map[model.Code]bool{
+		model.NotFound: true, model.AlreadyExists: true, model.PermissionDenied: true,
+		model.FailedPrecondition: true, model.OutOfRange: true,
 	}
 	// All of google.rpc.Code and one beyond.
-	for code := range entity.Code(18) {
+	for code := range model.Code(18) {
 		if code.Valid() != allowed[code] {
 			t.Errorf("code %d: valid is %v", code, code.Valid())
 		}
@@ -26,13 +26,13 @@ func TestCodesOfRejections(t *testing.T) {
 
 func TestErrorKeepsItsReasonThroughLayers(t *testing.T) {
 	t.Parallel()
-	e := entity.Errorf(entity.NotExecuted, "shard %d has no leader", 3).
+	e := model.Errorf(model.NotExecuted, "shard %d has no leader", 3).
 		With("leader", "n2").With("term", "7").Retry(50 * time.Millisecond)
 	wrapped := fmt.Errorf("forward: %w", e)
-	if got := entity.ReasonOf(wrapped); got != entity.NotExecuted {
+	if got := model.ReasonOf(wrapped); got != model.NotExecuted {
 		t.Errorf("reason is %q", got)
 	}
-	var found *entity.Error
+	var found *model.Error
 	if !errors.As(wrapped, &found) || found.RetryAfter != 50*time.Millisecond ||
 		!maps.Equal(found.Details, map[string]string{"leader": "n2", "term": "7"}) {
 		t.Errorf("found %+v", found)
@@ -44,8 +44,8 @@ func TestErrorKeepsItsReasonThroughLayers(t *testing.T) {
 
 func TestOtherErrorsHaveNoReason(t *testing.T) {
 	t.Parallel()
-	for _, err := range []error{nil, errors.New("x"), &entity.Rejection{Reason: "OVERDRAFT"}} {
-		if got := entity.ReasonOf(err); got != "" {
+	for _, err := range []error{nil, errors.New("x"), &model.Rejection{Reason: "OVERDRAFT"}} {
+		if got := model.ReasonOf(err); got != "" {
 			t.Errorf("%v: reason is %q", err, got)
 		}
 	}

@@ -1,4 +1,4 @@
-package entity
+package model
 
 import (
 	"bytes"
@@ -13,6 +13,8 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protopath"
+	"google.golang.org/protobuf/reflect/protorange"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
@@ -21,8 +23,6 @@ import (
 
 // FingerprintAlgorithm is the algorithm version stored with every fingerprint. Any change to the computation
 // needs a new version.
-//
-// Deprecated: Only Writ's runtime uses this.
 const FingerprintAlgorithm = 1
 
 // maxAnyDepth limits how many nested google.protobuf.Any messages are unpacked. Each level is decoded again, so
@@ -38,15 +38,11 @@ const anyName protoreflect.FullName = "google.protobuf.Any"
 // only if its field has explicit presence. A message in an Any is hashed by content if its type is linked
 // into the binary, and by its bytes otherwise. Unknown fields are ignored, so refuse them first with
 // [UnknownField]. In a JSON field, white space and the order of keys do not count.
-//
-// Deprecated: Only Writ's runtime uses this.
 func Fingerprint(command proto.Message) []byte { return new(walker).command(command) }
 
 // Fingerprints returns the command's [Fingerprint]. If the command contains a google.protobuf.Any that could
 // be unpacked, it appends a second fingerprint, in which the Any is hashed as raw bytes. A binary that lacks
 // the message type inside the Any can still match that second fingerprint.
-//
-// Deprecated: Only Writ's runtime uses this.
 func Fingerprints(command proto.Message) []byte {
 	w := new(walker)
 	sum := w.command(command)
@@ -63,8 +59,6 @@ const maxTypesTried = 4
 
 // SameCommand reports whether the stored fingerprint matches the command. The fingerprint may come from
 // [Fingerprint] or [Fingerprints], even in a binary that has different message types linked in.
-//
-// Deprecated: Only Writ's runtime uses this.
 func SameCommand(command proto.Message, stored []byte) bool {
 	matches := func(w *walker) bool {
 		sum := w.command(command)
@@ -227,8 +221,6 @@ func (w *walker) float(f float64) {
 // match its type, or Anys that are nested too deeply to check. It returns the path to that content, such as
 // "lines[2].7" for field number 7 in the third element of "lines". It ignores an Any whose type is not linked
 // into the binary.
-//
-// Deprecated: Only Writ's runtime uses this.
 func UnknownField(m proto.Message) (path string, found bool) {
 	path = unknownIn(m.ProtoReflect(), 0)
 	return strings.TrimPrefix(path, "."), path != ""
@@ -391,4 +383,61 @@ func compareKeys(a, b protoreflect.MapKey) int {
 	default:
 		return bytes.Compare([]byte(a.String()), []byte(b.String()))
 	}
+}
+
+// Renamed returns a read-only view of a message that reports a different full name. A command's fingerprint
+// includes its name, so a command that has been renamed needs this view to keep the same fingerprints.
+func Renamed(m proto.Message, name string) proto.Message {
+	if string(proto.MessageName(m)) == name {
+		return m
+	}
+	return renamed{m.ProtoReflect(), protoreflect.FullName(name)}
+}
+
+type renamed struct {
+	protoreflect.Message
+	name protoreflect.FullName
+}
+
+func (r renamed) ProtoReflect() protoreflect.Message { return r }
+
+func (r renamed) Descriptor() protoreflect.MessageDescriptor {
+	return renamedDescriptor{r.Message.Descriptor(), r.name}
+}
+
+type renamedDescriptor struct {
+	protoreflect.MessageDescriptor
+	name protoreflect.FullName
+}
+
+func (d renamedDescriptor) FullName() protoreflect.FullName { return d.name }
+
+// DropReserved is like [UnknownField], but for a stored message. It first removes, at any depth, the fields
+// whose numbers are reserved in the message's type. An older binary wrote those fields, so they are safe to
+// drop. Any other unknown field may come from a newer binary, and must not be lost.
+func DropReserved(m proto.Message) (unknown string, found bool) {
+	if _, found := UnknownField(m); !found {
+		return "", false
+	}
+	_ = protorange.Range(m.ProtoReflect(), func(at protopath.Values) error { // only the callback could fail
+		if m, ok := at.Index(-1).Value.Interface().(protoreflect.Message); ok && len(m.GetUnknown()) > 0 {
+			m.SetUnknown(withoutReserved(m.GetUnknown(), m.Descriptor().ReservedRanges()))
+		}
+		return nil
+	})
+	return UnknownField(m)
+}
+
+func withoutReserved(raw []byte, reserved protoreflect.FieldRanges) (kept []byte) {
+	for len(raw) > 0 {
+		number, _, n := protowire.ConsumeField(raw)
+		if n < 0 {
+			return append(kept, raw...)
+		}
+		if !reserved.Has(number) {
+			kept = append(kept, raw[:n]...)
+		}
+		raw = raw[n:]
+	}
+	return kept
 }

@@ -1,12 +1,12 @@
-package entityext
+package model
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
 
 	appv1 "writ/proto/writ/app/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -21,6 +21,10 @@ const (
 
 // SagaRun holds what one run of a handler gets from a saga, and what it asks of sagas.
 type SagaRun struct {
+	// Of is the full name of the command whose saga the handler belongs to. First is that command, in the first step.
+	// Only handlers that are written in Go set and read them.
+	Of    string
+	First proto.Message
 	// Input is set if the handler is a step other than the first.
 	Input *StepInput
 	// Begins is the command, if the handler is the first step.
@@ -91,17 +95,44 @@ type SagaGuard interface {
 	Several() (bool, error)
 }
 
-type sagaContext interface{ Saga(create bool) *SagaRun }
+// Saga returns the handler's part in sagas.
+func (r *Run) Saga() *SagaRun { return &r.writeRare().saga }
 
-// SagaOf returns the SagaRun of an *entity.Context.
-func SagaOf[C any](c *C) *SagaRun { return Internals(c).(sagaContext).Saga(true) }
-
-// SagaIfAny is like [SagaOf], but returns nil if the handler has nothing to do with sagas.
-func SagaIfAny[C any](c *C) *SagaRun {
-	if r := Internals(c).(sagaContext).Saga(false); r != nil && (r.Input != nil || r.Next != nil || len(r.Signals) > 0) {
-		return r
+// SagaIfAny is like [Run.Saga], but returns nil if the handler has nothing to do with sagas.
+func (r *Run) SagaIfAny() *SagaRun {
+	if r.rare == nil || r.rare.saga.Input == nil && r.rare.saga.Next == nil && len(r.rare.saga.Signals) == 0 {
+		return nil
 	}
-	return nil
+	return &r.rare.saga
+}
+
+// admitSagas finishes a successful run of h on a node. It defers the reply of a command that begins a saga, and checks
+// the handler's signals. It runs as a part of the handler, so that [Run.Try] sees its result.
+func (r *Run) admitSagas(h *Handler, message proto.Message) error {
+	guard, run := r.env.Sagas, r.readRare().saga
+	if guard != nil && run.Input != nil && r.deleted { // failing instead would let two sagas wait for each other
+		several, err := guard.Several()
+		if err != nil {
+			r.Fail(err)
+		}
+		r.deleted = !several
+	}
+	if guard == nil || run.Input != nil {
+		return nil
+	}
+	if h.Saga != nil {
+		if r.deferral() != nil {
+			return errors.New("a saga cannot call ReplyLater: its caller waits until it replies or ends")
+		}
+		r.rare.saga.Begins = message
+		if run.Next.Reply == nil && run.Next.Action != recordv1.SagaStep_FINISH && r.Caller().Entity.Kind == "" {
+			r.rare.replies = append(r.rare.replies, ReplyChange{Within: MaxReplyDelay, Command: message})
+		}
+	}
+	if len(run.Signals) == 0 && !r.deleted {
+		return nil
+	}
+	return guard.Admit(run.Signals, r.deleted, h.KeyName != "")
 }
 
 // FindStep returns the step that has or has had the given name, or nil.
@@ -122,24 +153,40 @@ func OriginalName(step *appv1.Step) string {
 	return step.GetName()
 }
 
-// FindRequest returns the declaration of a command to a kind, or nil.
-func FindRequest(declared []*appv1.Request, kind, command string) *appv1.Request {
-	for _, r := range declared {
-		if r.GetKind() == kind && r.GetCommand() == command {
-			return r
+// checkSagas validates the sagas of a compiled or deployed kind.
+func (d *Definition) checkSagas() (errs []error) {
+	for _, name := range d.Commands() {
+		if err := checkSaga(d.Command(name)); err != nil {
+			errs = append(errs, fmt.Errorf("saga %s: %w", name, err))
 		}
 	}
-	return nil
+	return errs
 }
 
-// ReplyAs returns the bytes of a reply for a handler that expects the message "want". It accepts a message that has
-// moved to another package, and one whose type is not known.
-func ReplyAs(want, have string, data []byte) ([]byte, error) {
+func checkSaga(h *Handler) error {
+	saga := h.Saga
 	switch {
-	case want == NoInput:
-		return nil, nil
-	case want == "" || have == "" || protoreflect.FullName(want).Name() == protoreflect.FullName(have).Name():
-		return data, nil
+	case saga == nil:
+		return nil
+	case h.AtLeastOnce:
+		return errors.New("it cannot be AtLeastOnce, because a retry would begin it again")
+	case h.Deadline != nil:
+		return errors.New("it cannot have a deadline handler: use the handler that runs when it is undone")
+	case saga.GetDeadline().AsDuration() < 0:
+		return errors.New("its deadline is negative")
 	}
-	return nil, fmt.Errorf("the handler takes a %s, but the message is a %s", want, have)
+	taken, roles := map[string]bool{FirstStep: true}, map[appv1.Step_Role]int{}
+	for _, step := range saga.GetSteps() {
+		for _, name := range append([]string{step.GetName()}, step.GetFormerNames()...) {
+			if !ValidName(name) || taken[name] {
+				return fmt.Errorf("the step name %.64q must be unique, must not be %q, and must have 1 to 64 letters, digits, '-', '_' or '.'", name, FirstStep)
+			}
+			taken[name] = true
+		}
+		roles[step.GetRole()]++
+	}
+	if roles[appv1.Step_UNDONE] > 1 || roles[appv1.Step_ABANDONED] > 1 {
+		return errors.New("it has two handlers for when it is undone, or for when it is abandoned")
+	}
+	return nil
 }

@@ -1,4 +1,4 @@
-package entity
+package model
 
 import (
 	"cmp"
@@ -10,25 +10,11 @@ import (
 	"slices"
 	"strings"
 
-	"writ/base/entityext"
+	appv1 "writ/proto/writ/app/v1"
 )
-
-// declaration is the part of a sink's or source's definition that is written in Go code.
-type declaration struct{ name, settings string }
 
 // jsonObject is a JSON object as encoding/json decodes it.
 type jsonObject = map[string]any
-
-// Sinks returns the settings of the declared sinks, as JSON objects by name. The caller must not modify the
-// map.
-//
-// Deprecated: Only Writ's runtime uses this.
-func (r *Registry) Sinks() map[string]string { return entityext.Of(r).Load().Sinks }
-
-// Sources is like [Registry.Sinks], but for sources. Their settings include their routes.
-//
-// Deprecated: Only Writ's runtime uses this.
-func (r *Registry) Sources() map[string]string { return entityext.Of(r).Load().Sources }
 
 // declare collects and validates the sink and source declarations of all kinds.
 func (r *Registry) declare() (errs []error) {
@@ -38,25 +24,25 @@ func (r *Registry) declare() (errs []error) {
 	for _, kind := range slices.Sorted(maps.Keys(r.kinds())) {
 		def := r.kinds()[kind]
 		for _, d := range def.sinks {
-			if entityext.Of(def).App == "" {
-				compiledCallers[d.name] = kind
+			if def.App == "" {
+				compiledCallers[d.GetName()] = kind
 			}
-			err := sinks.add("sinks", def, d.declaration)
-			if r.kinds()[d.name] != nil {
+			err := sinks.add("sinks", def, d.GetName(), d.GetSettings())
+			if r.kinds()[d.GetName()] != nil {
 				err = errors.New("a kind has this name: give the sink another one")
 			}
 			if err != nil {
-				errs = append(errs, fmt.Errorf("kind %q: sink %q: %w", kind, d.name, err))
+				errs = append(errs, fmt.Errorf("kind %q: sink %q: %w", kind, d.GetName(), err))
 			}
 		}
 		for _, command := range def.Commands() {
 			for _, declared := range def.Command(command).routes {
-				route, err := declared.to(kind, command)
-				if err = cmp.Or(sources.add("sources", def, declared.source), err); err != nil {
-					errs = append(errs, fmt.Errorf("kind %q: source %q: %w", kind, declared.source.name, err))
+				route, err := parseRoute(declared, kind, command)
+				if err = cmp.Or(sources.add("sources", def, declared.GetSource(), declared.GetSettings()), err); err != nil {
+					errs = append(errs, fmt.Errorf("kind %q: source %q: %w", kind, declared.GetSource(), err))
 					continue
 				}
-				at := [2]string{declared.source.name, declared.recordType}
+				at := [2]string{declared.GetSource(), declared.GetType()}
 				routes[at] = append(routes[at], route)
 			}
 		}
@@ -66,7 +52,7 @@ func (r *Registry) declare() (errs []error) {
 			errs = append(errs, fmt.Errorf("source %q: %w", at[0], err))
 		}
 	}
-	snapshot := entityext.Of(r).Load()
+	snapshot := r.Load()
 	snapshot.Sinks, snapshot.Sources = sinks.texts(), sources.texts()
 	snapshot.CompiledCallers = compiledCallers
 	return errs
@@ -81,16 +67,16 @@ type declaredSettings struct {
 	by       *Definition
 }
 
-func (all declarations) add(subcommand string, by *Definition, d declaration) error {
-	if !validKindName(d.name) || strings.ContainsAny(d.name[:1], "-_.") {
+func (all declarations) add(subcommand string, by *Definition, name, text string) error {
+	if !ValidName(name) || strings.ContainsAny(name[:1], "-_.") {
 		return errors.New("the name must be 1 to 64 letters, digits, '-', '_' or '.', and begin with a letter or a digit")
 	}
-	settings, err := parseObject(d.settings)
-	switch known := all[d.name]; {
+	settings, err := parseObject(text)
+	switch known := all[name]; {
 	case err != nil:
 		return fmt.Errorf("its settings: %w", err)
 	case len(known.settings) == 0:
-		all[d.name] = declaredSettings{settings, by}
+		all[name] = declaredSettings{settings, by}
 	case len(settings) > 0 && !reflect.DeepEqual(known.settings, settings):
 		return fmt.Errorf(`it is declared twice with different settings, by %s and by %s: make them equal, or leave one empty; `+
 			`"writ %s set" changes a setting for all of them without a deploy`, known.by.withApp(), by.withApp(), subcommand)
@@ -100,7 +86,7 @@ func (all declarations) add(subcommand string, by *Definition, d declaration) er
 
 // withApp names a kind, and its app if it has one.
 func (d *Definition) withApp() string {
-	if app := entityext.Of(d).App; app != "" {
+	if app := d.App; app != "" {
 		return fmt.Sprintf("kind %s of app %s", d.name, app)
 	}
 	return "kind " + d.name
@@ -128,13 +114,13 @@ func parseObject(text string) (object jsonObject, err error) {
 	return object, nil
 }
 
-func (r sourceRoute) to(kind, command string) (jsonObject, error) {
-	route, err := parseObject(r.text)
+func parseRoute(r *appv1.Route, kind, command string) (jsonObject, error) {
+	route, err := parseObject(r.GetRoute())
 	if err == nil && (route["kind"] != nil || route["command"] != nil) {
 		err = errors.New(`leave out "kind" and "command": they are those of the handler`)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("route %q: %w", r.recordType, err)
+		return nil, fmt.Errorf("route %q: %w", r.GetType(), err)
 	}
 	route["kind"], route["command"] = kind, command
 	return route, nil

@@ -1,4 +1,4 @@
-package entityext
+package model
 
 import (
 	"time"
@@ -7,11 +7,6 @@ import (
 
 	"writ/base/fair"
 )
-
-// Internals takes an *entity.Context, and returns a value with the extra methods that package remote needs to
-// run a handler in a worker. Package entity sets this variable. It is untyped because this package cannot
-// import package entity.
-var Internals func(context any) any //nolint:gochecknoglobals // set once, when package entity is initialized
 
 // RemoteState is the state of an entity whose handlers run in a worker.
 type RemoteState interface{ HandledByWorker() }
@@ -29,7 +24,7 @@ type Upcoming struct {
 }
 
 // Lookahead lets a handler see which messages will probably follow the current one, so that it can send them
-// all to a worker at once. It is implemented by the entity.Entries value that an activation gives to its
+// all to a worker at once. It is implemented by the [Entries] value that an activation gives to its
 // handlers.
 type Lookahead interface {
 	// Upcoming returns the next messages that are waiting for this entity, in order, up to the given limit.
@@ -56,9 +51,6 @@ type Urgency interface {
 	// client waits for the same entity.
 	Background() <-chan struct{}
 }
-
-// WaitsForWorker is the value of the error detail "waits_for" if no worker could run a message.
-const WaitsForWorker = "WORKER"
 
 // WorkerResult is the result of a handler that has run in a worker.
 type WorkerResult interface {

@@ -1,15 +1,15 @@
-package entity_test
+package model_test
 
 import (
 	"testing"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 func TestRefsDifferWhereJoinedNamesWouldNot(t *testing.T) {
 	t.Parallel()
-	a := entity.Ref{Tenant: "t", Kind: "k", ID: "a/b"}
-	b := entity.Ref{Tenant: "t", Kind: "k/a", ID: "b"}
+	a := model.Ref{Tenant: "t", Kind: "k", ID: "a/b"}
+	b := model.Ref{Tenant: "t", Kind: "k/a", ID: "b"}
 	if a == b {
 		t.Error("two entities are one")
 	}
@@ -17,7 +17,7 @@ func TestRefsDifferWhereJoinedNamesWouldNot(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	// Any bytes may stand in an id; a log line stays one line.
-	if got, want := (entity.Ref{Tenant: "t", Kind: "k", ID: "\n\x00"}).String(), `t/k/"\n\x00"`; got != want {
+	if got, want := (model.Ref{Tenant: "t", Kind: "k", ID: "\n\x00"}).String(), `t/k/"\n\x00"`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

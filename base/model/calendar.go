@@ -1,4 +1,4 @@
-package entity
+package model
 
 import (
 	"errors"
@@ -24,7 +24,7 @@ const (
 )
 
 // Validate checks the fields that say how the timer repeats: Every, Cron, Months, Anchor and Zone.
-// [Context.SetTimer] with an invalid timer fails the handler, so call Validate first if the values
+// Setting an invalid timer fails the handler, so call Validate first if the values
 // come from a customer, and pass its error on:
 //
 //	t := entity.Timer{Cron: cmd.GetCron(), Zone: cmd.GetZone(), CatchUp: entity.CatchUpOnce, Command: &shopv1.Report{}}
@@ -36,13 +36,11 @@ func (t Timer) Validate() error {
 	if t.Every != 0 && t.Every < time.Millisecond {
 		return fmt.Errorf("the value of Every is %v: give at least 1ms", t.Every)
 	}
-	_, err := t.Calendar(time.Time{})
+	_, err := NewCalendar(t, time.Time{})
 	return err
 }
 
 // Calendar computes the occurrences of a timer that has Cron or Months.
-//
-// Deprecated: Only Writ's runtime uses this.
 type Calendar struct {
 	cron   *cron.Expression // nil if the timer repeats by months
 	months int
@@ -50,12 +48,10 @@ type Calendar struct {
 	zone   *time.Location
 }
 
-// Calendar validates the timer's Cron, Months, Anchor and Zone, and returns the [Calendar] that they
+// NewCalendar validates a timer's Cron, Months, Anchor and Zone, and returns the [Calendar] that they
 // describe. It returns nil if none of them is set. Months are counted from Anchor if it is set, and otherwise
 // from the given start time.
-//
-// Deprecated: Only Writ's runtime uses this.
-func (t *Timer) Calendar(start time.Time) (*Calendar, error) {
+func NewCalendar(t Timer, start time.Time) (*Calendar, error) {
 	switch {
 	case !t.Anchor.IsZero() && (t.Months == 0 || t.Anchor.Year() < minAnchorYear || t.Anchor.Year() > maxAnchorYear):
 		return nil, fmt.Errorf("set Anchor only with Months, and to a year from %d to %d", minAnchorYear, maxAnchorYear)

@@ -1,13 +1,11 @@
-package entity
+package model
 
 import (
 	"slices"
 	"strings"
 )
 
-// Entry is an entry of a [Table], or the removal of one. It is immutable.
-//
-// Deprecated: Only Writ's runtime uses this.
+// Entry is an entry of an entity.Table, or the removal of one. It is immutable.
 type Entry struct {
 	// Key is the table's name, a zero byte and the key within the table.
 	Key string
@@ -17,13 +15,9 @@ type Entry struct {
 }
 
 // EntriesEnd sorts after the key of every [Entry].
-//
-// Deprecated: Only Writ's runtime uses this.
 const EntriesEnd = "\xff"
 
 // Entries gives ordered access to all tables of one entity, or to a set of changes to them.
-//
-// Deprecated: Only Writ's runtime uses this.
 type Entries interface {
 	// First returns the entry with the smallest key in from ≤ key < to, or nil.
 	First(from, to string) (*Entry, error)
@@ -32,8 +26,6 @@ type Entries interface {
 // FirstOver returns the first entry with from ≤ key < to that a table would have after the given changes. The
 // second argument holds the table's entries before the changes, and may be nil. An entry that a change
 // replaces or removes is never read.
-//
-// Deprecated: Only Writ's runtime uses this.
 func FirstOver(changes, below Entries, from, to string) (*Entry, error) {
 	for from < to {
 		change, err := changes.First(from, to)
@@ -80,31 +72,20 @@ func (l *changedEntries) First(from, to string) (*Entry, error) {
 }
 
 // SetTables sets the stored table entries that the handler can read. By default there are none.
-//
-// Deprecated: Only Writ's runtime uses this.
-func (c *Context) SetTables(tables Entries) { c.tables = tables }
+func (r *Run) SetTables(tables Entries) { r.tables = tables }
 
 // Entries returns the table entries that the handler has put or deleted, sorted by key.
-//
-// Deprecated: Only Writ's runtime uses this.
-func (c *Context) Entries() []*Entry { return c.entries }
+func (r *Run) Entries() []*Entry { return r.entries }
 
-// Failure returns the error with which a [Table] method aborted the handler by panicking. The handler fails
-// with this error even if it recovered from the panic, because the handler could otherwise mistake an
-// unreadable entry for a missing one.
-//
-// Deprecated: Only Writ's runtime uses this.
-func (c *Context) Failure() error { return c.failure }
+// Tables returns the stored table entries, or nil.
+func (r *Run) Tables() Entries { return r.tables }
 
-func (c *Context) fail(err error) {
-	c.failure = err
-	panic(err)
+// FirstEntry returns the first entry of the entity's tables in the given key range, as [Entries.First] does.
+// It also sees the changes that the handler has made so far.
+func (r *Run) FirstEntry(from, to string) (*Entry, error) {
+	return FirstOver(&r.entries, r.tables, from, to)
 }
 
-func (c *Context) first(from, to string) *Entry {
-	e, err := FirstOver(&c.entries, c.tables, from, to)
-	if err != nil {
-		c.fail(err)
-	}
-	return e
-}
+// SetEntry puts or removes the table entry e directly, without the checks that entity.Table makes on its name and
+// key.
+func (r *Run) SetEntry(e *Entry) { r.entries.set(e) }

@@ -1,4 +1,4 @@
-package entity_test
+package model_test
 
 import (
 	"bytes"
@@ -19,7 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"writ/actors/entity"
+	"writ/base/model"
 )
 
 // sampleType has one field of every kind, a list, maps and a nested message.
@@ -160,7 +160,7 @@ func TestFingerprintSameMeaning(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			if x, y := entity.Fingerprint(parse(t, typ, tt.a...)), entity.Fingerprint(parse(t, typ, tt.b...)); !bytes.Equal(x, y) {
+			if x, y := model.Fingerprint(parse(t, typ, tt.a...)), model.Fingerprint(parse(t, typ, tt.b...)); !bytes.Equal(x, y) {
 				t.Errorf("%x ≠ %x", x, y)
 			}
 		})
@@ -204,13 +204,13 @@ func TestFingerprintOtherMeaning(t *testing.T) {
 	}
 	seen := map[string]string{}
 	for name, wire := range messages {
-		f := hex.EncodeToString(entity.Fingerprint(parse(t, typ, wire)))
+		f := hex.EncodeToString(model.Fingerprint(parse(t, typ, wire)))
 		if other, twice := seen[f]; twice {
 			t.Errorf("%q and %q have the same fingerprint", name, other)
 		}
 		seen[f] = name
 	}
-	if bytes.Equal(entity.Fingerprint(&durationpb.Duration{Seconds: 5}), entity.Fingerprint(&timestamppb.Timestamp{Seconds: 5})) {
+	if bytes.Equal(model.Fingerprint(&durationpb.Duration{Seconds: 5}), model.Fingerprint(&timestamppb.Timestamp{Seconds: 5})) {
 		t.Error("the type takes no part")
 	}
 }
@@ -237,7 +237,7 @@ func TestFingerprintGolden(t *testing.T) {
 		{wrapperspb.Double(0.1), "d95fa6a65aac08d482e12ad3a8a329b1aef3e1023acfa5715eb926ef04f33ae9"},
 	}
 	for _, tt := range tests {
-		if got := hex.EncodeToString(entity.Fingerprint(tt.m)); got != tt.want {
+		if got := hex.EncodeToString(model.Fingerprint(tt.m)); got != tt.want {
 			t.Errorf("%s{%v}: %s, want %s", tt.m.ProtoReflect().Descriptor().FullName(), tt.m, got, tt.want)
 		}
 	}
@@ -273,7 +273,7 @@ func TestUnknownField(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			path, found := entity.UnknownField(parse(t, typ, tt.wire))
+			path, found := model.UnknownField(parse(t, typ, tt.wire))
 			if path != tt.want || found != (tt.want != "") {
 				t.Errorf("got %q, %v, want %q", path, found, tt.want)
 			}
@@ -292,14 +292,14 @@ func FuzzFingerprint(f *testing.F) {
 		if proto.Unmarshal(wire, m) != nil {
 			return
 		}
-		if _, found := entity.UnknownField(m); found {
+		if _, found := model.UnknownField(m); found {
 			return
 		}
 		again, err := proto.Marshal(m)
 		if err != nil {
 			return
 		}
-		if !bytes.Equal(entity.Fingerprint(m), entity.Fingerprint(parse(t, typ, again))) {
+		if !bytes.Equal(model.Fingerprint(m), model.Fingerprint(parse(t, typ, again))) {
 			t.Error("the fingerprint changes when the message is encoded again")
 		}
 	})
@@ -309,6 +309,6 @@ func BenchmarkFingerprint(b *testing.B) {
 	m := &timestamppb.Timestamp{Seconds: 5, Nanos: 6}
 	b.ReportAllocs()
 	for b.Loop() {
-		entity.Fingerprint(m)
+		model.Fingerprint(m)
 	}
 }
