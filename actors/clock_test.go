@@ -11,11 +11,10 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/base/protoref"
+	"writ/base/model"
 	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
-	"writ/sharding/shardmap"
 )
 
 const year = 365 * 24 * time.Hour
@@ -136,7 +135,7 @@ func TestResetATimerThatIsAhead(t *testing.T) {
 				pause(4 * time.Second)
 				clock.offset.Store(0)
 				wantReason(t, w.rt.ChangeTimer(t.Context(), 0, &nodev1.ChangeTimerRequest{
-					Entity: protoref.Of(e), Name: "t", Set: stored(actors.TimerAhead).GetSet(), Action: nodev1.ChangeTimerRequest_RESET,
+					Entity: model.RecordRef(e), Name: "t", Set: stored(actors.TimerAhead).GetSet(), Action: nodev1.ChangeTimerRequest_RESET,
 				}), "")
 				if due := stored("").GetDue(); due != first {
 					t.Errorf("it is due at %v, want %v", time.Unix(0, due), time.Unix(0, first))
@@ -207,15 +206,15 @@ func TestLanePostponed(t *testing.T) {
 type sealedStore struct{ actors.Store }
 
 func (sealedStore) EntityWithin(entity.Ref, int64) (*recordv1.EntityRecord, int64, error) {
-	return nil, 0, shardmap.ErrSealed(0)
+	return nil, 0, model.ErrSealed(0)
 }
 
 func (sealedStore) ScanOutbox(string, string, int, func(_, _ entity.Ref)) (string, error) {
-	return "", shardmap.ErrSealed(0)
+	return "", model.ErrSealed(0)
 }
 
 func (sealedStore) DueTimers(record.Position, int64, int) ([]record.DueTimer, int64, error) {
-	return nil, 0, shardmap.ErrSealed(0)
+	return nil, 0, model.ErrSealed(0)
 }
 
 func TestSplitLogsNoError(t *testing.T) {
@@ -230,7 +229,7 @@ func TestSplitLogsNoError(t *testing.T) {
 		})
 		_, err := w.submit(submitted{ref: ref("counter", "a"), key: "k", command: &num{}})
 		pause(2 * time.Second)
-		if !shardmap.IsSealed(err) || logged.Len() > 0 || w.metrics.get("entity_load_failures") > 0 {
+		if !model.IsSealed(err) || logged.Len() > 0 || w.metrics.get("entity_load_failures") > 0 {
 			t.Errorf("the answer is %v, and the log has %s", err, &logged)
 		}
 	})
@@ -264,7 +263,7 @@ func TestDelaySetByAFastClockIsListedAndReset(t *testing.T) {
 		}
 		want := time.Now().Add(10 * time.Second)
 		wantReason(t, w.rt.ChangeTimer(t.Context(), 0, &nodev1.ChangeTimerRequest{
-			Entity: protoref.Of(e), Name: "t", Set: timer.GetSet(), Action: nodev1.ChangeTimerRequest_RESET,
+			Entity: model.RecordRef(e), Name: "t", Set: timer.GetSet(), Action: nodev1.ChangeTimerRequest_RESET,
 		}), "")
 		pause(20 * time.Second)
 		if dues := fired(); !slices.EqualFunc(dues, []time.Time{want}, time.Time.Equal) {

@@ -8,7 +8,6 @@ import (
 
 	"writ/actors/sink"
 	"writ/base/model"
-	"writ/base/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -88,7 +87,7 @@ func TestWhatHappensDuringADirectCallDoesNotPutItInDoubt(t *testing.T) {
 			rows, err := w.stores[0].Rows(theFlow, out, 1, 1, 0)
 			noError(w.t, err)
 			noError(w.t, w.rt.WakeLane(w.t.Context(), 0, theFlow, out))
-			res, err := w.rt.SettleCall(w.t.Context(), 0, &nodev1.SettleCallRequest{Entity: protoref.Of(out), Event: rows[0], GiveUp: true})
+			res, err := w.rt.SettleCall(w.t.Context(), 0, &nodev1.SettleCallRequest{Entity: model.RecordRef(out), Event: rows[0], GiveUp: true})
 			if err != nil || !res.GetRunning() {
 				w.t.Errorf("giving up: %v, %v", res, err)
 			}

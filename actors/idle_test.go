@@ -15,7 +15,7 @@ import (
 	"writ/actors/sink"
 	"writ/base/format"
 	"writ/base/format/former"
-	"writ/base/protoref"
+	"writ/base/model"
 	"writ/connectors"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -170,14 +170,14 @@ func TestIdleQuestionNeedsTheOwnersLeader(t *testing.T) {
 		}
 		req := &nodev1.DeliverRequest{
 			Shard: w.shard(own),
-			Rows:  []*recordv1.Row{{Source: protoref.Of(foreign), Destination: protoref.Of(own), LaneSequence: 1}},
+			Rows:  []*recordv1.Row{{Source: model.RecordRef(foreign), Destination: model.RecordRef(own), LaneSequence: 1}},
 			Purge: &recordv1.Purge{Step: recordv1.Purge_FIND_REMOVED_LANES, Lanes: []*recordv1.IdleLane{
-				{Source: protoref.Of(own), Destination: protoref.Of(foreign), Position: 1},
-				{Source: protoref.Of(foreign), Destination: protoref.Of(own), Position: 1},
+				{Source: model.RecordRef(own), Destination: model.RecordRef(foreign), Position: 1},
+				{Source: model.RecordRef(foreign), Destination: model.RecordRef(own), Position: 1},
 			}},
 		}
 		answer, err := w.rt.Deliver(t.Context(), req)
-		if lanes := answer.GetPurge().GetLanes(); err != nil || len(lanes) != 1 || protoref.Entity(lanes[0].GetSource()) != own {
+		if lanes := answer.GetPurge().GetLanes(); err != nil || len(lanes) != 1 || model.RefOf(lanes[0].GetSource()) != own {
 			t.Errorf("the shard reports %v as removed (%v), want its own lane alone", lanes, err)
 		}
 		leadership := w.leaderships[w.shard(own)]
@@ -207,7 +207,7 @@ func TestIdleLaneBeginsAgainWithARefusedEvent(t *testing.T) {
 		for _, update := range []*recordv1.LaneUpdate{
 			{Change: &recordv1.LaneUpdate_Skip{Skip: 3}}, {Change: &recordv1.LaneUpdate_Resume{Resume: true}},
 		} {
-			update.Source, update.Destination = protoref.Of(from), protoref.Of(to)
+			update.Source, update.Destination = model.RecordRef(from), model.RecordRef(to)
 			if err := w.rt.UpdateLane(t.Context(), 0, update); err != nil {
 				t.Fatal(err)
 			}

@@ -12,7 +12,6 @@ import (
 	"writ/actors/internal/relay"
 	"writ/actors/sink"
 	"writ/base/model"
-	"writ/base/protoref"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -61,11 +60,11 @@ func (r *Runtime) UpdateLane(ctx context.Context, number uint32, update *recordv
 	default:
 		return model.Errorf(model.Invalid, "a lane change must be resume, pause or skip")
 	}
-	source := protoref.Entity(update.GetSource())
+	source := model.RefOf(update.GetSource())
 	if !r.cfg.Limits.ValidRef(source) {
 		return model.Errorf(model.Invalid, "the lane's source is not a valid entity name")
 	}
-	destination := protoref.Entity(update.GetDestination())
+	destination := model.RefOf(update.GetDestination())
 	if sequence := update.GetSkip(); sequence != 0 {
 		s := r.shard(number)
 		if s == nil {
@@ -121,7 +120,7 @@ func (r *Runtime) WakeLane(ctx context.Context, number uint32, source, destinati
 // the sink itself cannot know. This node must lead the shard of the sink's entity.
 func (r *Runtime) SettleCall(ctx context.Context, number uint32, req *nodev1.SettleCallRequest) (*nodev1.SettleCallResponse, error) {
 	c := admission.NewCall(ctx)
-	c.Ref, c.Work = protoref.Entity(req.GetEntity()), req
+	c.Ref, c.Work = model.RefOf(req.GetEntity()), req
 	answer, err := r.enter(ctx, number, c)
 	res, _ := answer.(*nodev1.SettleCallResponse)
 	return res, err
@@ -195,7 +194,7 @@ func (r *Runtime) QuieterHalf(number uint32) uint32 {
 // handler.
 func (r *Runtime) ChangeTimer(ctx context.Context, number uint32, req *nodev1.ChangeTimerRequest) error {
 	c := admission.NewCall(ctx)
-	c.Ref, c.Work = protoref.Entity(req.GetEntity()), req
+	c.Ref, c.Work = model.RefOf(req.GetEntity()), req
 	if !r.cfg.Limits.ValidRef(c.Ref) || !config.ValidName(req.GetName(), activation.MaxTimerName) {
 		return model.Errorf(model.Invalid, "give the tenant, kind and id of the entity, and the name of the timer")
 	}
@@ -212,7 +211,7 @@ func (r *Runtime) ChangeSaga(ctx context.Context, number uint32, req *nodev1.Cha
 // ChangeChildSaga is like [Runtime.ChangeSaga], and also takes what the shard of the saga's parent says, or nil.
 func (r *Runtime) ChangeChildSaga(ctx context.Context, number uint32, req *nodev1.ChangeSagaRequest, parent *saga.Parent) error {
 	c := admission.NewCall(ctx)
-	c.Ref = protoref.Entity(req.GetEntity())
+	c.Ref = model.RefOf(req.GetEntity())
 	c.Work = &saga.ChangeRequest{ChangeSagaRequest: req, Parent: parent}
 	if !r.cfg.Limits.ValidRef(c.Ref) || !config.ValidName(req.GetSaga(), activation.MaxTimerName) {
 		return model.Errorf(model.Invalid, "give the tenant, kind and id of the entity, and the id of the saga")

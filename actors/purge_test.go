@@ -14,8 +14,7 @@ import (
 	"writ/actors"
 	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/base/protoref"
-	"writ/base/record"
+	"writ/base/model"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -365,10 +364,10 @@ func TestSinkEntityStaysDueAfterItsLastMark(t *testing.T) {
 	w.drained(teller, outlet, 1)
 	before, _ := w.stores[0].Entity(outlet)
 	for _, step := range []*recordv1.Purge{
-		{Step: recordv1.Purge_REMOVE_MARK, Other: protoref.Of(teller), Number: 1, Fence: []byte{1}, SourceLast: math.MaxUint64, Due: math.MaxInt64},
+		{Step: recordv1.Purge_REMOVE_MARK, Other: model.RecordRef(teller), Number: 1, Fence: []byte{1}, SourceLast: math.MaxUint64, Due: math.MaxInt64},
 		{Step: recordv1.Purge_RESCHEDULE, Number: before.GetVersion()},
 	} {
-		step.Entity = protoref.Of(outlet)
+		step.Entity = model.RecordRef(outlet)
 		done := make(chan error, 1)
 		w.leaderships[0].Propose(&recordv1.Record{Body: &recordv1.Record_Purge{Purge: step}}, func(err error) { done <- err })
 		noError(t, <-done)
@@ -382,7 +381,7 @@ func TestSinkEntityStaysDueAfterItsLastMark(t *testing.T) {
 type vanishingClaim struct{ actors.Store }
 
 func (s vanishingClaim) TimersNamed(of entity.Ref, prefix string, length int) ([]string, error) {
-	if prefix == record.ClaimPrefix {
+	if prefix == model.ClaimPrefix {
 		return []string{prefix}, nil
 	}
 	return s.Store.TimersNamed(of, prefix, length)
@@ -402,7 +401,7 @@ func TestTimerPreventsExpiryWhileAClaimIsRemoved(t *testing.T) {
 
 // queueLane queues a lane for closing, as the data of formats 4 and 5 can hold it.
 func (w *world) queueLane(source, destination entity.Ref) {
-	step := &recordv1.Purge{Step: recordv1.Purge_QUEUE_LANE, Entity: protoref.Of(source), Other: protoref.Of(destination)}
+	step := &recordv1.Purge{Step: recordv1.Purge_QUEUE_LANE, Entity: model.RecordRef(source), Other: model.RecordRef(destination)}
 	done := make(chan error, 1)
 	w.leaderships[w.shard(source)].Propose(&recordv1.Record{Body: &recordv1.Record_Purge{Purge: step}}, func(err error) { done <- err })
 	noError(w.t, <-done)

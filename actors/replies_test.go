@@ -15,7 +15,6 @@ import (
 	"writ/actors"
 	"writ/actors/entity"
 	"writ/base/model"
-	"writ/base/protoref"
 	"writ/base/testutil"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -277,7 +276,7 @@ func TestReplyDeadlines(t *testing.T) {
 	w.begin("o", "wait")
 	name := model.ReplyTimer(string(proto.MessageName(&text{})), "o")
 	_, rec := w.stored(desk)
-	change := &nodev1.ChangeTimerRequest{Entity: protoref.Of(desk), Name: name, Set: rec.GetVersion(), Action: nodev1.ChangeTimerRequest_CANCEL}
+	change := &nodev1.ChangeTimerRequest{Entity: model.RecordRef(desk), Name: name, Set: rec.GetVersion(), Action: nodev1.ChangeTimerRequest_CANCEL}
 	wantReason(t, w.rt.ChangeTimer(t.Context(), 0, change), entity.Invalid)
 	change.Action = nodev1.ChangeTimerRequest_FIRE
 	noError(t, w.rt.ChangeTimer(t.Context(), 0, change))

@@ -11,8 +11,6 @@ import (
 	"writ/actors/apps/saga"
 	"writ/actors/sink"
 	"writ/base/model"
-	"writ/base/protoref"
-	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -230,10 +228,10 @@ func TestOpenSagaIsProtected(t *testing.T) {
 		w.control("delete", model.SagaOpen)
 		w.control("complete", "")
 		wantReason(w.t, w.rt.Delete(w.t.Context(), 0, theFlow), model.Invalid)
-		timer, name := w.sagas()[0], protoref.Of(theFlow)
+		timer, name := w.sagas()[0], model.RecordRef(theFlow)
 		id := timer.GetSaga().GetId()
 		wantReason(w.t, w.rt.ChangeTimer(w.t.Context(), 0, &nodev1.ChangeTimerRequest{
-			Entity: name, Name: record.OpenSagaPrefix + id, Set: timer.GetSet(), Action: nodev1.ChangeTimerRequest_CANCEL,
+			Entity: name, Name: model.OpenSagaPrefix + id, Set: timer.GetSet(), Action: nodev1.ChangeTimerRequest_CANCEL,
 		}), model.Invalid)
 		cancel := &nodev1.ChangeSagaRequest{Entity: name, Saga: id, Action: nodev1.ChangeSagaRequest_CANCEL, Revision: timer.GetSet() - 1}
 		wantReason(w.t, w.rt.ChangeSaga(w.t.Context(), 0, cancel), model.Invalid)
@@ -296,7 +294,7 @@ func TestSagaWaitsForAnUnknownCall(t *testing.T) {
 		noError(w.t, err)
 		rows, err := w.stores[0].Rows(theFlow, out, 1, 1, 0)
 		noError(w.t, err)
-		verdict := &nodev1.SettleCallRequest{Entity: protoref.Of(out), EventId: ledger.GetPending()[0].GetEventId(), Attempts: 1, Verdict: sinkv1.Call_TAKEN}
+		verdict := &nodev1.SettleCallRequest{Entity: model.RecordRef(out), EventId: ledger.GetPending()[0].GetEventId(), Attempts: 1, Verdict: sinkv1.Call_TAKEN}
 		_, err = w.rt.SettleCall(w.t.Context(), 0, verdict)
 		wantReason(w.t, err, model.Invalid)
 		verdict.Event, verdict.Reply = rows[0], []byte(`{"text": "id"}`)
@@ -374,7 +372,7 @@ func TestSagaFromAClockThatWasAhead(t *testing.T) {
 		w.jump.Store(nil)
 		timer := w.sagas()[0]
 		noError(w.t, w.rt.ChangeTimer(w.t.Context(), 0, &nodev1.ChangeTimerRequest{
-			Entity: protoref.Of(theFlow), Name: record.OpenSagaPrefix + timer.GetSaga().GetId(), Set: timer.GetSet(), Action: nodev1.ChangeTimerRequest_RESET,
+			Entity: model.RecordRef(theFlow), Name: model.OpenSagaPrefix + timer.GetSaga().GetId(), Set: timer.GetSet(), Action: nodev1.ChangeTimerRequest_RESET,
 		}))
 		w.pass(flowDeadline)
 		w.want("a wait", model.WaitTimeout, "+a -a")
@@ -490,7 +488,7 @@ func TestPlainRequestThatAnOperatorEndsIsAnswered(t *testing.T) {
 		w.replay(theFlow, ref("depot", "a"))
 		w.control("cancelled", "")
 		w.pass(time.Second / 2)
-		cancel := &nodev1.ChangeTimerRequest{Entity: protoref.Of(theFlow), Action: nodev1.ChangeTimerRequest_CANCEL}
+		cancel := &nodev1.ChangeTimerRequest{Entity: model.RecordRef(theFlow), Action: nodev1.ChangeTimerRequest_CANCEL}
 		noError(w.t, w.stores[0].TimersAfter(theFlow, "", 1, func(_ string, _ model.Ref, name string, t *recordv1.Timer) {
 			cancel.Name, cancel.Set = name, t.GetSet()
 		}))

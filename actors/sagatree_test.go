@@ -10,7 +10,6 @@ import (
 
 	"writ/actors/apps/saga"
 	"writ/base/model"
-	"writ/base/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -45,7 +44,7 @@ func (w *sagaWorld) wantNoneOpen() {
 }
 
 func (w *sagaWorld) operateChild(action nodev1.ChangeSagaRequest_Action) error {
-	req := &nodev1.ChangeSagaRequest{Entity: protoref.Of(ref("flow", "1c")), Action: action}
+	req := &nodev1.ChangeSagaRequest{Entity: model.RecordRef(ref("flow", "1c")), Action: action}
 	noError(w.t, w.stores[0].TimersAfter(ref("flow", "1c"), "", 100, func(_ string, _ model.Ref, _ string, t *recordv1.Timer) {
 		if saga.IsOpen(t.GetSaga()) {
 			req.Saga = t.GetSaga().GetId()

@@ -23,7 +23,6 @@ import (
 	"writ/base/format"
 	"writ/base/metastate"
 	"writ/base/model"
-	"writ/base/protoref"
 	"writ/base/workerproto"
 	"writ/connectors"
 	nodev1 "writ/proto/writ/node/v1"
@@ -587,12 +586,12 @@ func (w *sagaWorld) wantStatus(want string) {
 
 func (w *sagaWorld) operate(action nodev1.ChangeSagaRequest_Action, reply string) error {
 	return w.rt.ChangeSaga(w.t.Context(), 0, &nodev1.ChangeSagaRequest{
-		Entity: protoref.Of(theFlow), Saga: w.sagas()[0].GetSaga().GetId(), Action: action, Reply: []byte(reply),
+		Entity: model.RecordRef(theFlow), Saga: w.sagas()[0].GetSaga().GetId(), Action: action, Reply: []byte(reply),
 	})
 }
 
 func (w *sagaWorld) changeLane(from, to entity.Ref, u *recordv1.LaneUpdate) error {
-	u.Source, u.Destination = protoref.Of(from), protoref.Of(to)
+	u.Source, u.Destination = model.RecordRef(from), model.RecordRef(to)
 	return w.rt.UpdateLane(w.t.Context(), 0, u)
 }
 

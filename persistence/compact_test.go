@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"writ/base/format/former"
-	"writ/base/record"
+	"writ/base/model"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -122,7 +122,7 @@ func TestCompactionReturnsSpaceAndErases(t *testing.T) {
 			r, c := d.commit(ref(fmt.Sprint(i)))
 			c.Mutations[0].Value.Data = slices.Concat(secret, d.bytes(7000+i%2*20_000))
 			c.Mutations = append(c.Mutations, &recordv1.Mutation{Bucket: recordv1.Bucket_TABLES, Subkey: secret, Value: payload("x")})
-			c.Mutations = append(c.Mutations, finished(t, record.EndedSagaPrefix, i, 1, secret))
+			c.Mutations = append(c.Mutations, finished(t, model.EndedSagaPrefix, i, 1, secret))
 			if deleted {
 				c.Mutations, c.Tombstone = nil, true
 			}

@@ -111,10 +111,10 @@ func (s *Store) HasFinished() bool {
 // Timelines returns when one of an entity's timelines that are stored apart is due, or 0 if it has none. It also returns
 // a log time after which none was removed.
 func (s *Store) Timelines(ref model.Ref) (due, removedAt int64, err error) {
-	name := binary.AppendUvarint(codec.AppendRef(nil, ref), uint64(len(record.EndedSagaPrefix)+record.SagaIDLength))
+	name := binary.AppendUvarint(codec.AppendRef(nil, ref), uint64(len(model.EndedSagaPrefix)+model.SagaIDLength))
 	err = s.read(func(v *shardfile.View) error {
 		due = 0
-		if c := v.Cursor(codec.FinishedBucket, string(name)+record.EndedSagaPrefix); c.First() {
+		if c := v.Cursor(codec.FinishedBucket, string(name)+model.EndedSagaPrefix); c.First() {
 			due = codec.NextOf(c.Value())
 		}
 		removedAt = int64(max(v.PurgeNumber(codec.PurgeIdleSince+codec.StateKey(ref)), v.PurgeNumber(codec.PurgeKindIdleSince+ref.Kind)))

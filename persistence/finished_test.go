@@ -19,7 +19,7 @@ import (
 func finished(t *testing.T, prefix string, id int, due int64, content []byte) *recordv1.Mutation {
 	t.Helper()
 	timer := &recordv1.Timer{Due: due, Next: due, Claim: &recordv1.KeyClaim{Saga: "s"}}
-	if prefix == record.EndedSagaPrefix {
+	if prefix == model.EndedSagaPrefix {
 		timer = &recordv1.Timer{Due: due, Next: due, Saga: &recordv1.Saga{State: recordv1.Saga_COMPLETED, Key: content}}
 	}
 	return &recordv1.Mutation{Bucket: recordv1.Bucket_TIMERS, Subkey: fmt.Appendf(nil, "%s%020d", prefix, id), Value: timerPayload(t, timer)}
@@ -45,7 +45,7 @@ func TestDiskOperationsPerRemoval(t *testing.T) {
 		id := o.uuid()
 		r := o.command(id)
 		c := r.GetCommit()
-		c.Mutations = append(c.Mutations, finished(t, record.EndedSagaPrefix, i, int64(1+i), o.bytes(300)))
+		c.Mutations = append(c.Mutations, finished(t, model.EndedSagaPrefix, i, int64(1+i), o.bytes(300)))
 		o.emit(c, ref("all"))
 		o.mark(c, ref("source"))
 		o.must(r, o.confirm(ref(id), ref("all"), 1))
@@ -130,7 +130,7 @@ func TestFinishedWorkAgreesWithAMap(t *testing.T) {
 			}
 			removal, list := d.removalOf(record.Position{}, 3, i%20 == 0)
 			id, at := fmt.Sprint(d.random.IntN(6)), 1+d.random.Int64N(6)
-			m := finished(t, []string{record.EndedSagaPrefix, record.ClaimPrefix}[d.random.IntN(2)], d.random.IntN(3), at, d.bytes(1<<d.random.IntN(16)))
+			m := finished(t, []string{model.EndedSagaPrefix, model.ClaimPrefix}[d.random.IntN(2)], d.random.IntN(3), at, d.bytes(1<<d.random.IntN(16)))
 			r, c := d.commit(ref(id))
 			c.Mutations = append(c.Mutations, m)
 			want[id+" "+string(m.Subkey)] = at
@@ -140,7 +140,7 @@ func TestFinishedWorkAgreesWithAMap(t *testing.T) {
 				delete(want, id+" "+string(m.Subkey))
 			case 1:
 				c.Tombstone = true
-				maps.DeleteFunc(want, func(name string, _ int64) bool { return strings.HasPrefix(name, id+" "+record.EndedSagaPrefix) })
+				maps.DeleteFunc(want, func(name string, _ int64) bool { return strings.HasPrefix(name, id+" "+model.EndedSagaPrefix) })
 			}
 			d.must(r)
 			if len(list) > 0 && i%5 == 0 {
@@ -172,9 +172,9 @@ func TestClaimDelaysThePurgeWhichLeavesNothing(t *testing.T) {
 	s.sweep()
 	r, c := s.commit(gone)
 	for i := range 1200 { // more than a deletion removes at once
-		c.Mutations = append(c.Mutations, finished(t, record.EndedSagaPrefix, i, 1, nil))
+		c.Mutations = append(c.Mutations, finished(t, model.EndedSagaPrefix, i, 1, nil))
 	}
-	c.Mutations = append(c.Mutations, finished(t, record.ClaimPrefix, 0, 2, nil))
+	c.Mutations = append(c.Mutations, finished(t, model.ClaimPrefix, 0, 2, nil))
 	deletion, c := s.commit(gone)
 	c.Tombstone = true
 	s.must(r, deletion)
@@ -200,7 +200,7 @@ func TestRemovalOfATimelineIsRememberedAcrossASplit(t *testing.T) {
 		s, owner := newIdleShard(t), inHalf(1, "owner")
 		s.format = newest
 		r, c := s.commit(owner)
-		c.Mutations = append(c.Mutations, finished(t, record.EndedSagaPrefix, 0, 1, nil))
+		c.Mutations = append(c.Mutations, finished(t, model.EndedSagaPrefix, 0, 1, nil))
 		s.must(r)
 		removal, _ := s.removalOf(record.Position{}, 1, expiring)
 		s.must(removal)

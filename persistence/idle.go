@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"writ/base/model"
-	"writ/base/protoref"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
@@ -63,7 +62,7 @@ func (s *Store) ScanIdle(
 				return err
 			}
 			if position != 0 && idle(source, destination, usedAt) {
-				yield(&recordv1.IdleLane{Source: protoref.Of(source), Destination: protoref.Of(destination), Position: position})
+				yield(&recordv1.IdleLane{Source: model.RecordRef(source), Destination: model.RecordRef(destination), Position: position})
 			}
 			ok = c.Next()
 		}

@@ -179,7 +179,7 @@ func (s *Store) TimersNamed(ref model.Ref, prefix string, length int) (names []s
 	name := binary.AppendUvarint(codec.AppendRef(nil, ref), uint64(length))
 	err = s.read(func(v *shardfile.View) error {
 		names = nil
-		c := v.Timers(string(name)+prefix, prefix == record.ClaimPrefix || prefix == record.EndedSagaPrefix)
+		c := v.Timers(string(name)+prefix, prefix == model.ClaimPrefix || prefix == model.EndedSagaPrefix)
 		for ok := c.Seek(""); ok; ok = c.Next() {
 			names = append(names, c.Key()[len(name):])
 		}

@@ -10,7 +10,6 @@ import (
 	"writ/actors/apps/saga"
 	"writ/actors/entity"
 	"writ/base/model"
-	"writ/base/protoref"
 	"writ/persistence"
 	appv1 "writ/proto/writ/app/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -46,7 +45,7 @@ func (c *coverage) committed(def *entity.Definition, commit *recordv1.Commit, st
 		if m.GetBucket() != recordv1.Bucket_TIMERS {
 			continue
 		}
-		at := timerName{protoref.Entity(commit.GetEntity()), string(m.GetSubkey())}
+		at := timerName{model.RefOf(commit.GetEntity()), string(m.GetSubkey())}
 		if last := c.open[at]; last != nil && m.GetDelete() && commit.GetTombstone() {
 			c.noteDeleted(def, last, commit)
 		}

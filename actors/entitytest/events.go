@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
-	"writ/base/protoref"
+	"writ/base/model"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -77,7 +77,7 @@ func (w *World) Put(at entity.Address, state proto.Message) {
 func (w *World) inject(at entity.Address, fill func(*recordv1.Commit, *recordv1.EntityRecord) error) {
 	w.t.Helper()
 	w.do(func() error {
-		stored, err := w.store.Entity(protoref.Entity(refOf(at)))
+		stored, err := w.store.Entity(model.RefOf(refOf(at)))
 		commit := &recordv1.Commit{Entity: refOf(at), BaseVersion: stored.GetVersion()}
 		if err := cmp.Or(err, fill(commit, stored)); err != nil {
 			return err

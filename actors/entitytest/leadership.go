@@ -9,7 +9,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/format"
-	"writ/base/protoref"
+	"writ/base/model"
 	"writ/base/testutil"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -56,12 +56,12 @@ func (l *leadership) end(round []*proposal) {
 // owner names the actor that made the proposal. Sorting by it gives concurrent proposals a repeatable order.
 func (p *proposal) owner() string {
 	if lane := p.Record.GetLane(); lane != nil {
-		return "lane " + protoref.Entity(lane.GetSource()).String() + protoref.Entity(lane.GetDestination()).String()
+		return "lane " + model.RefOf(lane.GetSource()).String() + model.RefOf(lane.GetDestination()).String()
 	}
 	if p.Record.GetReindex() != nil {
 		return "index"
 	}
-	return protoref.Entity(p.Record.GetCommit().GetEntity()).String()
+	return model.RefOf(p.Record.GetCommit().GetEntity()).String()
 }
 
 // commit applies the pending proposals, unless the node crashes first. It reports whether there were any.

@@ -14,7 +14,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/protoref"
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
@@ -215,5 +215,5 @@ func (n *network) commands() []*nodev1.ForwardRequest {
 }
 
 func laneOf(event *recordv1.Row) persistence.LaneName {
-	return persistence.LaneName{Source: protoref.Entity(event.GetSource()), Destination: protoref.Entity(event.GetDestination())}
+	return persistence.LaneName{Source: model.RefOf(event.GetSource()), Destination: model.RefOf(event.GetDestination())}
 }

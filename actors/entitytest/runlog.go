@@ -13,7 +13,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/apps/remote"
-	"writ/base/protoref"
+	"writ/base/model"
 	"writ/base/record"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
@@ -111,7 +111,7 @@ func (j *runLog) checkTimer(commit *recordv1.Commit) {
 	for _, stored := range keysOf(commit) {
 		command, byTimer := strings.CutPrefix(stored.GetKey().GetCommandType(), "timer ")
 		if outcome := stored.GetOutcome(); byTimer && outcome.GetDecision() == recordv1.Outcome_REJECTED {
-			j.fault(fmt.Sprintf("%s: %s of %v: %s: %s", actors.LogTimerRejected, command, protoref.Entity(commit.GetEntity()), outcome.GetReason(), outcome.GetMessage()))
+			j.fault(fmt.Sprintf("%s: %s of %v: %s: %s", actors.LogTimerRejected, command, model.RefOf(commit.GetEntity()), outcome.GetReason(), outcome.GetMessage()))
 		}
 	}
 }
@@ -133,7 +133,7 @@ func (j *runLog) emitted() []*recordv1.Row {
 
 func (j *runLog) describe(rec *recordv1.Record) string {
 	if lane := rec.GetLane(); lane != nil {
-		return fmt.Sprintf("%v notes the answer of %v", protoref.Entity(lane.GetSource()), protoref.Entity(lane.GetDestination()))
+		return fmt.Sprintf("%v notes the answer of %v", model.RefOf(lane.GetSource()), model.RefOf(lane.GetDestination()))
 	}
 	commit := rec.GetCommit()
 	if commit == nil {
@@ -141,13 +141,13 @@ func (j *runLog) describe(rec *recordv1.Record) string {
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	ref, did := protoref.Entity(commit.GetEntity()), []string(nil)
+	ref, did := model.RefOf(commit.GetEntity()), []string(nil)
 	for _, stored := range keysOf(commit) {
 		key, outcome := stored.GetKey(), stored.GetOutcome()
 		did = append(did, strings.TrimSpace(fmt.Sprint(strings.ToLower(outcome.GetDecision().String()), " ", key.GetCommandType(), " ", outcome.GetReason())))
 	}
 	for _, mark := range commit.GetApplied() {
-		lane := persistence.LaneName{Source: protoref.Entity(mark.GetSource()), Destination: ref}
+		lane := persistence.LaneName{Source: model.RefOf(mark.GetSource()), Destination: ref}
 		did = append(did, fmt.Sprintf("applied %s from %v", j.eventTypes[lanePosition{lane, mark.GetLaneSequence()}], lane.Source))
 	}
 	if slices.ContainsFunc(commit.GetMutations(), func(m *recordv1.Mutation) bool {

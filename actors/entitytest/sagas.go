@@ -11,6 +11,7 @@ import (
 
 	"writ/actors/apps/saga"
 	"writ/actors/entity"
+	"writ/base/model"
 	"writ/base/record"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
@@ -235,7 +236,7 @@ func (w *World) noteRequests(commit *recordv1.Commit) {
 // survivesRefusal reports whether a saga, and those that have requested it, need no operator if its current
 // requests are refused.
 func (w *World) survivesRefusal(ref entity.Ref, id string) bool {
-	timer, _ := w.store.Timer(ref, record.OpenSagaPrefix+id) // the final audit reports a store that cannot be read
+	timer, _ := w.store.Timer(ref, model.OpenSagaPrefix+id) // the final audit reports a store that cannot be read
 	s := timer.GetSaga()
 	if s == nil || s.GetState() != recordv1.Saga_RUNNING || s.GetIrreversible() && s.GetSteps()[len(s.GetSteps())-1].GetOtherwise() == "" {
 		return false

@@ -13,7 +13,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/sink"
-	"writ/base/protoref"
+	"writ/base/model"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -168,7 +168,7 @@ func (w *World) moving() (*persistence.LaneName, error) {
 // is defined. If that fails, Quiesce tries again.
 func (w *World) resume(l persistence.LaneName) {
 	_ = w.node.Load().runtime.UpdateLane(w.t.Context(), 0, &recordv1.LaneUpdate{
-		Source: protoref.Of(l.Source), Destination: protoref.Of(l.Destination), Change: &recordv1.LaneUpdate_Resume{Resume: true},
+		Source: model.RecordRef(l.Source), Destination: model.RecordRef(l.Destination), Change: &recordv1.LaneUpdate_Resume{Resume: true},
 	})
 }
 

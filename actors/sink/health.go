@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"writ/base/model"
-	"writ/base/protoref"
 	"writ/base/syncutil"
 	"writ/connectors"
 	nodev1 "writ/proto/writ/node/v1"
@@ -71,7 +70,7 @@ type laneName struct {
 }
 
 func laneOf(row *recordv1.Row) laneName {
-	return laneName{protoref.Entity(row.GetSource()), row.GetDestination().GetId()}
+	return laneName{model.RefOf(row.GetSource()), row.GetDestination().GetId()}
 }
 
 // failedCall is a call whose attempt has failed on this node.

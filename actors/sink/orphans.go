@@ -7,7 +7,6 @@ import (
 	"sync"
 
 	"writ/base/model"
-	"writ/base/protoref"
 	"writ/base/record"
 	"writ/base/workerproto"
 	recordv1 "writ/proto/writ/record/v1"
@@ -203,7 +202,7 @@ func (s *Set) review(ctx context.Context, o workerproto.Orphan) {
 	if !leads {
 		return
 	}
-	row := &recordv1.Row{Source: protoref.Of(name.Source), Destination: protoref.Of(name.Destination), Epoch: at.epoch, LaneSequence: at.position}
+	row := &recordv1.Row{Source: model.RecordRef(name.Source), Destination: model.RecordRef(name.Destination), Epoch: at.epoch, LaneSequence: at.position}
 	var call *sinkv1.Call
 	how := treat(o.State, foreign)
 	if at.cluster == s.cfg.State().GetClusterId() {

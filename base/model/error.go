@@ -137,3 +137,18 @@ func Overload(limit string, maximum int64, format string, args ...any) *Error {
 	return Errorf(Overloaded, format+" (limit %s is %d): retry later with the same key", append(args, limit, maximum)...).
 		With("limit", limit).With("max", strconv.FormatInt(maximum, 10))
 }
+
+const refusedDetail, sealed = "refused", "sealed"
+
+// ErrSealed is the answer of a shard that has split: the caller must ask its children.
+func ErrSealed(shard uint32) *Error {
+	return Errorf(NotExecuted, "shard %d has split: see \"writ cluster shards\"", shard).
+		With(refusedDetail, sealed).With("shard", strconv.FormatUint(uint64(shard), 10))
+}
+
+// IsSealed reports whether an error means that the shard has split. It matches [ErrSealed], and the error
+// with which a sealed shard's store refuses a record.
+func IsSealed(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Reason == NotExecuted && e.Details[refusedDetail] == sealed
+}

@@ -1,6 +1,10 @@
 package model
 
-import "fmt"
+import (
+	"fmt"
+
+	recordv1 "writ/proto/writ/record/v1"
+)
 
 // Ref names an entity. It is always handled as a struct: joining its parts into
 // a string could make different entities collide.
@@ -35,3 +39,15 @@ type Caller struct {
 	// Entity is the entity that has requested the command. It belongs to the same tenant.
 	Entity Address
 }
+
+// RecordRef returns the form that a reference has in log records.
+func RecordRef(r Ref) *recordv1.Ref { return SetRecordRef(&recordv1.Ref{}, r) }
+
+// SetRecordRef is like [RecordRef], but fills and returns an existing message.
+func SetRecordRef(to *recordv1.Ref, r Ref) *recordv1.Ref {
+	to.Tenant, to.Kind, to.Id = r.Tenant, r.Kind, r.ID
+	return to
+}
+
+// RefOf is the reverse of [RecordRef]. It returns the zero Ref for nil.
+func RefOf(r *recordv1.Ref) Ref { return Ref{Tenant: r.GetTenant(), Kind: r.GetKind(), ID: r.GetId()} }

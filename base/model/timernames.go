@@ -20,6 +20,19 @@ const (
 	replyHashBytes = 16
 )
 
+const (
+	// OpenSagaPrefix and a saga's id name the timer of an open saga.
+	OpenSagaPrefix = "writ.saga/"
+	// EndedSagaPrefix replaces it at the end, so that an entity finds its open sagas without reading the ended ones.
+	EndedSagaPrefix = "writ.ended/"
+	// SagaIDLength is the length of a saga's id.
+	SagaIDLength = 20
+	// RequestPrefix and a version of the entity name the timer of a postponed request.
+	RequestPrefix = "writ.request/"
+	// ClaimPrefix and a hash of a call's key, of the length of a saga's id, name the timer of a claim.
+	ClaimPrefix = "writ.claim/"
+)
+
 // ReplyTimer returns the name of the timer that holds the pending reply for a key. These names are stored, so
 // the hash must never change.
 func ReplyTimer(commandType, key string) string {

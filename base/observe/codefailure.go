@@ -15,7 +15,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/base/model"
-	"writ/base/protoref"
 	"writ/base/textutil"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -135,7 +134,7 @@ func (l *FailureLog) Add(ref model.Ref, code FailedCode, cause FailureCause) {
 	}
 	now := l.clock().UnixNano()
 	f := &nodev1.CodeFailure{
-		Node: l.node, Entity: protoref.Of(ref), Handler: code.Handler, Step: code.Step, Sink: code.Sink, Worker: cause.Worker,
+		Node: l.node, Entity: model.RecordRef(ref), Handler: code.Handler, Step: code.Step, Sink: code.Sink, Worker: cause.Worker,
 		Message: kept(cause.Message), Stack: kept(ownFrames.ReplaceAllString(cause.Stack, "")), FirstAt: now, LastAt: now, Count: 1,
 	}
 	at := placeOf(f)
@@ -149,7 +148,7 @@ func (l *FailureLog) Add(ref model.Ref, code FailedCode, cause FailureCause) {
 		g = &group{firstAt: now}
 		l.groups[at] = g
 	}
-	earlier := slices.IndexFunc(g.entries, func(e entry) bool { return protoref.Entity(e.GetEntity()) == ref })
+	earlier := slices.IndexFunc(g.entries, func(e entry) bool { return model.RefOf(e.GetEntity()) == ref })
 	added := entry{f, time.Now()}
 	g.count++
 	g.entries = append(g.entries, added)

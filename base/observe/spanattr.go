@@ -5,7 +5,6 @@ import (
 	"log/slog"
 
 	"writ/base/model"
-	"writ/base/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -28,7 +27,7 @@ func EntityAttrs(prefix string, ref model.Ref) []slog.Attr {
 
 // EventAttrs returns the attributes that identify an event.
 func EventAttrs(event *recordv1.Row) []slog.Attr {
-	return append(EntityAttrs("writ.source", protoref.Entity(event.GetSource())),
+	return append(EntityAttrs("writ.source", model.RefOf(event.GetSource())),
 		slog.String("writ.event", event.GetEvent().GetType()), slog.Uint64("writ.sequence", event.GetSequence()),
 		slog.Uint64("writ.lane_sequence", event.GetLaneSequence()), slog.Uint64("writ.hops", uint64(event.GetHops())))
 }

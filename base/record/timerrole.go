@@ -36,19 +36,6 @@ const (
 // TimerRoles is the number of roles.
 const TimerRoles = int(KeyClaim) + 1
 
-const (
-	// OpenSagaPrefix and a saga's id name the timer of an open saga.
-	OpenSagaPrefix = "writ.saga/"
-	// EndedSagaPrefix replaces it at the end, so that an entity finds its open sagas without reading the ended ones.
-	EndedSagaPrefix = "writ.ended/"
-	// SagaIDLength is the length of a saga's id.
-	SagaIDLength = 20
-	// RequestPrefix and a version of the entity name the timer of a postponed request.
-	RequestPrefix = "writ.request/"
-	// ClaimPrefix and a hash of a call's key, of the length of a saga's id, name the timer of a claim.
-	ClaimPrefix = "writ.claim/"
-)
-
 // RoleOf returns a timer's role. If the timer is nil, it returns the role for which the name is reserved. The timer's
 // fields take precedence, because a handler may have used the name before it was reserved.
 func RoleOf(name string, timer *recordv1.Timer) TimerRole {
@@ -70,15 +57,15 @@ func RoleOf(name string, timer *recordv1.Timer) TimerRole {
 	case model.IsReplyTimer(name):
 		return PendingReply
 	}
-	switch name[:max(0, len(name)-SagaIDLength)] {
-	case OpenSagaPrefix:
+	switch name[:max(0, len(name)-model.SagaIDLength)] {
+	case model.OpenSagaPrefix:
 		return OpenSaga
-	case EndedSagaPrefix:
+	case model.EndedSagaPrefix:
 		return EndedSaga
-	case ClaimPrefix:
+	case model.ClaimPrefix:
 		return KeyClaim
 	}
-	if version, ok := strings.CutPrefix(name, RequestPrefix); ok && version != "" && strings.Trim(version, "0123456789") == "" {
+	if version, ok := strings.CutPrefix(name, model.RequestPrefix); ok && version != "" && strings.Trim(version, "0123456789") == "" {
 		return PostponedRequest
 	}
 	return OrdinaryTimer

@@ -17,9 +17,9 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 
+	"writ/base/model"
 	"writ/base/syncutil"
 	"writ/base/system"
-	"writ/sharding/shardmap"
 )
 
 const (
@@ -153,7 +153,7 @@ func Run[P any](ctx context.Context, r *Runner, t Task[P]) {
 		} else {
 			result.Rest = max(result.Rest, retry.NextBackOff())
 		}
-		if shardmap.IsSealed(err) { // not a failure, because the work continues in the shard's children
+		if model.IsSealed(err) { // not a failure, because the work continues in the shard's children
 			err = nil
 		}
 		if r.record(failed, err) {

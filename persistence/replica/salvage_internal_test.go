@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/base/format"
-	"writ/base/protoref"
+	"writ/base/model"
 	"writ/persistence"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/raftlog"
@@ -57,7 +57,7 @@ func TestSalvageMarksWhatMayBeUncommitted(t *testing.T) {
 	}
 	salvaged, err := persistence.OpenOrphan(remains.Shards[0].File)
 	check(err)
-	rows, err := salvaged.Rows(protoref.Entity(from), protoref.Entity(to), 1, 0, 0)
+	rows, err := salvaged.Rows(model.RefOf(from), model.RefOf(to), 1, 0, 0)
 	check(errors.Join(err, salvaged.Close()))
 	if len(rows) != 2 || rows[0].GetSalvaged() != recordv1.Row_SALVAGED_UNSPECIFIED || rows[1].GetSalvaged() != recordv1.Row_ITSELF {
 		t.Errorf("rows: %v", rows)

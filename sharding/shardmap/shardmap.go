@@ -4,8 +4,6 @@ package shardmap
 
 import (
 	"cmp"
-	"errors"
-	"strconv"
 
 	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
@@ -45,19 +43,4 @@ func HasSplit(m sharding.Map, shard uint32) bool {
 // result is correct even if the tree comes from an outdated map.
 func Owns(t sharding.Tree, shard uint32, ref model.Ref) bool {
 	return shard <= sharding.MaxNumber && t.At(t.Depth(shard), sharding.Hash(ref)) == shard
-}
-
-const refusedDetail, sealed = "refused", "sealed"
-
-// ErrSealed is the answer of a shard that has split: the caller must ask its children.
-func ErrSealed(shard uint32) *model.Error {
-	return model.Errorf(model.NotExecuted, "shard %d has split: see \"writ cluster shards\"", shard).
-		With(refusedDetail, sealed).With("shard", strconv.FormatUint(uint64(shard), 10))
-}
-
-// IsSealed reports whether an error means that the shard has split. It matches [ErrSealed], and the error
-// with which a sealed shard's store refuses a record.
-func IsSealed(err error) bool {
-	e, ok := errors.AsType[*model.Error](err)
-	return ok && e.Reason == model.NotExecuted && e.Details[refusedDetail] == sealed
 }

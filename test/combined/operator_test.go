@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"writ/base/protoref"
+	"writ/base/model"
 	"writ/cmd/node/cli"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -145,5 +145,5 @@ func stuckFor(lanes []*nodev1.LaneInfo, text string) bool {
 }
 
 func laneOf(l *nodev1.LaneInfo) lane {
-	return laneBetween(protoref.Entity(l.GetSource()), protoref.Entity(l.GetDestination()))
+	return laneBetween(model.RefOf(l.GetSource()), model.RefOf(l.GetDestination()))
 }

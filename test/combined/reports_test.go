@@ -15,7 +15,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/base/protoref"
+	"writ/base/model"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/secured"
@@ -412,18 +412,18 @@ func (a *application) checkSinkLanes() error {
 		}
 		w.count(sinkLaneChecked)
 		sink := entity.Ref{Tenant: s.ref.Tenant, Kind: sinkName, ID: m.key}
-		caller, err := admin.Inspect(w.ctx, &nodev1.InspectRequest{Entity: protoref.Of(s.ref)})
+		caller, err := admin.Inspect(w.ctx, &nodev1.InspectRequest{Entity: model.RecordRef(s.ref)})
 		if err != nil {
 			return err
 		}
-		if slices.ContainsFunc(caller.GetOutgoing(), func(l *nodev1.InspectedLane) bool { return protoref.Entity(l.GetDestination()) == sink }) {
+		if slices.ContainsFunc(caller.GetOutgoing(), func(l *nodev1.InspectedLane) bool { return model.RefOf(l.GetDestination()) == sink }) {
 			return violated("a call to a sink leaves no lane behind", "the lane of %v still exists %v after the answer", m, time.Since(s.at))
 		}
 		if !w.dueForRemoval(s.at, max(window, clusterWindow), changes|clusterWindowChanged) {
 			continue
 		}
 		w.count(ledgerChecked)
-		ledger, err := admin.Inspect(w.ctx, &nodev1.InspectRequest{Entity: protoref.Of(sink)})
+		ledger, err := admin.Inspect(w.ctx, &nodev1.InspectRequest{Entity: model.RecordRef(sink)})
 		if err != nil {
 			return err
 		}

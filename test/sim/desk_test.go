@@ -14,7 +14,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/model"
-	"writ/base/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
@@ -160,7 +159,7 @@ func (l *ledger) completes(p *peer, index uint64, c *recordv1.Commit) {
 		if _, pending := l.timers[of+" "+model.ReplyTimer(k.GetCommandType(), string(k.GetKey()))]; again || !pending {
 			p.fail("key %s is completed at index %d; stored before: %t, pending: %t", key, index, again, pending)
 		}
-		l.keys[key] = stamp{ref: protoref.Entity(c.GetEntity()), commandType: k.GetCommandType(), key: k.GetKey(), acceptedAt: k.GetAcceptedAt()}
+		l.keys[key] = stamp{ref: model.RefOf(c.GetEntity()), commandType: k.GetCommandType(), key: k.GetKey(), acceptedAt: k.GetAcceptedAt()}
 		p.world.count("deferred replies " + cmp.Or(done.GetOutcome().GetReason(), "given"))
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/base/protoref"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -51,7 +51,7 @@ func (c *transport) dice(lanes []*nodev1.DeliverRequest, what string) *rand.Rand
 func (c *transport) send(ctx context.Context, lanes []*nodev1.DeliverRequest, answered answerFunc) error {
 	m, places := c.world.route(c.dice(lanes, "map")), map[uint32][]int{}
 	for i, lane := range lanes {
-		shard := m.Locate(protoref.Entity(lane.GetRows()[0].GetDestination()))
+		shard := m.Locate(model.RefOf(lane.GetRows()[0].GetDestination()))
 		places[shard] = append(places[shard], i)
 	}
 	var parts sync.WaitGroup
@@ -121,4 +121,4 @@ func (c *transport) sendTo(ctx context.Context, shard uint32, lanes []*nodev1.De
 	})
 }
 
-func locateRef(r *recordv1.Ref) uint32 { return locate(protoref.Entity(r)) }
+func locateRef(r *recordv1.Ref) uint32 { return locate(model.RefOf(r)) }

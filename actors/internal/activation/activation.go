@@ -16,11 +16,9 @@ import (
 	"writ/actors/internal/relay"
 	"writ/actors/internal/timerqueue"
 	"writ/base/model"
-	"writ/base/protoref"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
-	"writ/sharding/shardmap"
 )
 
 // activation is the in-memory actor of one entity during one Raft term. It owns the entity's state and the
@@ -115,7 +113,7 @@ func New(
 	kinds := n.cfg.Registry.Load()
 	a := &activation{
 		node: n, cfg: n.cfg, shard: s, leadership: leadership, supervisor: supervisor, usage: usage,
-		ref: ref, name: protoref.Of(ref), kinds: kinds, def: kinds.Kinds[ref.Kind],
+		ref: ref, name: model.RecordRef(ref), kinds: kinds, def: kinds.Kinds[ref.Kind],
 		backlog: backlog, half: halfOf(n.cfg, s.Number, ref),
 	}
 	a.memory.a, a.commands.a, a.reads.a, a.inbox.a, a.out.a, a.timers.a = a, a, a, a, a, a
@@ -207,7 +205,7 @@ func (a *activation) attr() slog.Attr { return slog.String("entity", a.ref.Strin
 // failLoad stops an activation whose entity or lanes cannot be read.
 func (a *activation) failLoad(err error) {
 	a.cfg.LogReadError("cannot read an entity", err, a.attr())
-	if !shardmap.IsSealed(err) {
+	if !model.IsSealed(err) {
 		a.cfg.Metrics.Add(config.LoadFailures, "", 1)
 	}
 	a.loadErr = err
@@ -304,7 +302,7 @@ func decodeState(def *model.Definition, rec *recordv1.EntityRecord) (snapshot, e
 // caller retry, because the read may succeed on another node, which has a different disk and may run another
 // version of the kind.
 func (n *Node) errUnread(err error) *model.Error {
-	if sealed, ok := errors.AsType[*model.Error](err); ok && shardmap.IsSealed(sealed) {
+	if sealed, ok := errors.AsType[*model.Error](err); ok && model.IsSealed(sealed) {
 		return sealed // the shard has split, so the caller retries on a child shard
 	}
 	if other, ok := errors.AsType[*model.OtherStateError](err); ok {

@@ -17,7 +17,6 @@ import (
 	"writ/actors/sink"
 	"writ/base/fault/boundary"
 	"writ/base/model"
-	"writ/base/protoref"
 	"writ/base/syncutil"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -53,7 +52,7 @@ type directCall struct {
 	result *recordv1.DirectAttempt
 }
 
-func (dc *directCall) to() model.Ref { return protoref.Entity(dc.row.GetDestination()) }
+func (dc *directCall) to() model.Ref { return model.RefOf(dc.row.GetDestination()) }
 
 // begin records a direct attempt in each event of a composed decision that can have one. The attempts start when the
 // proposal is committed.
@@ -92,15 +91,15 @@ func (ds *directCalls) begin(d *decision, p *proposal) {
 
 // hasLaneAlone reports whether a decision's event is the only one in its lane, and nothing holds that lane back.
 func (ds *directCalls) hasLaneAlone(d *decision, row *recordv1.Row) bool {
-	a, to := ds.a, protoref.Entity(row.GetDestination())
-	sameLane := func(other *recordv1.Row) bool { return other != row && protoref.Entity(other.GetDestination()) == to }
+	a, to := ds.a, model.RefOf(row.GetDestination())
+	sameLane := func(other *recordv1.Row) bool { return other != row && model.RefOf(other.GetDestination()) == to }
 	if len(a.out.changes) > 0 || slices.ContainsFunc(d.record.GetRows(), sameLane) {
 		return false
 	}
 	if ds.heldBack(row) != nil {
 		return false
 	}
-	if r := d.direct; r != nil && protoref.Entity(r.GetDestination()) == to { // this commit ends the previous call
+	if r := d.direct; r != nil && model.RefOf(r.GetDestination()) == to { // this commit ends the previous call
 		return true
 	}
 	lane, err := a.shard.Store.Lane(a.ref, to)

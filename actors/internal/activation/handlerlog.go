@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"strings"
 
-	"writ/base/protoref"
+	"writ/base/model"
 )
 
 // logOnCommit arranges for a handler's log lines to be written if p, the proposal that holds the handler's
@@ -19,7 +19,7 @@ func (a *activation) logOnCommit(p *proposal, d *decision) {
 	case d.fired != nil:
 		attrs = append(attrs, slog.String("timer", d.fired.name))
 	case len(marks) > 0:
-		attrs = append(attrs, slog.String("from", protoref.Entity(marks[0].GetSource()).String()))
+		attrs = append(attrs, slog.String("from", model.RefOf(marks[0].GetSource()).String()))
 	case p.commit.GetKey() != nil:
 		attrs = append(attrs, slog.String("key", string(p.commit.GetKey().GetKey())))
 	}

@@ -16,7 +16,6 @@ import (
 	"writ/base/fault/boundary"
 	"writ/base/model"
 	"writ/base/observe"
-	"writ/base/protoref"
 	"writ/base/record"
 	"writ/base/textutil"
 	nodev1 "writ/proto/writ/node/v1"
@@ -54,9 +53,9 @@ func (n *Node) OpenDelivery(c *admission.Call, req *nodev1.DeliverRequest) error
 	if len(events) == 0 {
 		return model.Errorf(model.Invalid, "the delivery has no events")
 	}
-	source, destination := protoref.Entity(events[0].GetSource()), protoref.Entity(events[0].GetDestination())
+	source, destination := model.RefOf(events[0].GetSource()), model.RefOf(events[0].GetDestination())
 	for i, event := range events {
-		if protoref.Entity(event.GetSource()) != source || protoref.Entity(event.GetDestination()) != destination {
+		if model.RefOf(event.GetSource()) != source || model.RefOf(event.GetDestination()) != destination {
 			return model.Errorf(model.Invalid, "the delivery has events of more than one lane")
 		}
 		if event.GetLaneSequence() != events[0].GetLaneSequence()+uint64(i) || event.GetLaneSequence() == 0 {
@@ -307,7 +306,7 @@ func (in *inbox) proposed(s *inboundLane, event *recordv1.Row) {
 	if in.sources == nil {
 		in.sources = map[model.Ref]*inboundLane{}
 	}
-	in.sources[protoref.Entity(event.GetSource())] = s
+	in.sources[model.RefOf(event.GetSource())] = s
 	s.epoch, s.current = event.GetEpoch(), event.GetLaneSequence()
 	s.inFlight++
 }
@@ -332,7 +331,7 @@ func (in *inbox) handle(d *decision, event *recordv1.Row, caughtUp *bool) error 
 	if err != nil {
 		return err
 	}
-	inv.emitter = protoref.Entity(event.GetSource())
+	inv.emitter = model.RefOf(event.GetSource())
 	if err = in.a.invoke(d, inv); err != nil {
 		in.a.record(d.message) // a rejected event has no commit
 	}
@@ -436,7 +435,7 @@ func refusal(kind nodev1.Refusal_Kind, format string, args ...any) error {
 // committed updates the lanes' committed positions from the applied marks of a commit.
 func (in *inbox) committed(commit *recordv1.Commit) {
 	for _, mark := range commit.GetApplied() {
-		ref := protoref.Entity(mark.GetSource())
+		ref := model.RefOf(mark.GetSource())
 		s := in.sources[ref]
 		if s.applied == 0 {
 			in.a.cfg.Tasks.Created(purge.LanesTask, 1)

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"writ/base/model"
-	"writ/base/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -50,7 +49,7 @@ func callInFlight(prefix string, ref model.Ref, name string, fingerprint []byte)
 // eventInFlight returns the text that identifies an event in the in-flight journal, which records the messages being
 // handled so that the cause of a crash can be found.
 func eventInFlight(ref model.Ref, event *recordv1.Row) string {
-	b := appendEntity(append(make([]byte, 0, 256), "event "...), protoref.Entity(event.GetSource()))
+	b := appendEntity(append(make([]byte, 0, 256), "event "...), model.RefOf(event.GetSource()))
 	b = strconv.AppendUint(append(b, '#'), event.GetEpoch(), 10)
 	b = strconv.AppendUint(append(b, '.'), event.GetSequence(), 10)
 	return string(appendEntity(append(b, " in "...), ref))

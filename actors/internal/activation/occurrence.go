@@ -5,7 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"writ/actors/internal/nanos"
 	"writ/base/model"
 	"writ/base/zones"
 	recordv1 "writ/proto/writ/record/v1"
@@ -23,7 +22,7 @@ func occurrenceFinder(timer *recordv1.Timer) (after func(int64) int64, err error
 			if since < 0 {
 				return at - since
 			}
-			return nanos.Add(at-since, time.Duration(every))
+			return model.AddNanos(at-since, time.Duration(every))
 		}, nil
 	}
 	calendar, err := calendarOf(timer)
@@ -33,10 +32,10 @@ func occurrenceFinder(timer *recordv1.Timer) (after func(int64) int64, err error
 	return func(at int64) int64 {
 		if at >= timer.GetDue() {
 			if from := resumeAt(calendar, timer); at == timer.GetDue() || at < from {
-				return max(nanos.Due(calendar.After(time.Unix(0, from))), nanos.Add(at, 1))
+				return max(model.DueNanos(calendar.After(time.Unix(0, from))), model.AddNanos(at, 1))
 			}
 		}
-		return nanos.Due(calendar.After(time.Unix(0, at)))
+		return model.DueNanos(calendar.After(time.Unix(0, at)))
 	}, nil
 }
 
@@ -56,7 +55,7 @@ func resumeAt(calendar *model.Calendar, timer *recordv1.Timer) int64 {
 	if !known {
 		offset = offsetAtDue(timer)
 	}
-	return nanos.Due(calendar.Resume(time.Unix(0, timer.GetDue()), time.Duration(offset)*time.Second))
+	return model.DueNanos(calendar.Resume(time.Unix(0, timer.GetDue()), time.Duration(offset)*time.Second))
 }
 
 // noteOffset stores the offset by which a cron timer's new due time has been computed.

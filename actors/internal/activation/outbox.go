@@ -14,7 +14,6 @@ import (
 	"writ/actors/internal/relay"
 	"writ/actors/internal/small"
 	"writ/base/model"
-	"writ/base/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -142,7 +141,7 @@ func (o *outbox) newLaneBase() (uint64, error) {
 // proposed records the sequence numbers of the events in a proposed commit.
 func (o *outbox) proposed(events []*recordv1.Row) {
 	for _, event := range events {
-		o.numbers.Set(protoref.Entity(event.GetDestination()), event.GetLaneSequence())
+		o.numbers.Set(model.RefOf(event.GetDestination()), event.GetLaneSequence())
 	}
 	o.a.sequence += uint64(len(events))
 	o.a.usage.Pending.Add(int64(len(events)))
@@ -158,7 +157,7 @@ func (o *outbox) committed(commit *recordv1.Commit) {
 		kept = 0
 	}
 	for _, event := range commit.GetRows() {
-		if to := protoref.Entity(event.GetDestination()); o.numbers.Len() > kept &&
+		if to := model.RefOf(event.GetDestination()); o.numbers.Len() > kept &&
 			o.numbers.Get(to) == event.GetLaneSequence() {
 			o.numbers.Delete(to)
 		}
@@ -346,10 +345,10 @@ func (o *outbox) copyToSinks(commit *recordv1.Commit) error {
 // appendEvent adds an event to a commit. It numbers the event twice: among all events of this entity, and
 // within the event's lane.
 func (o *outbox) appendEvent(commit *recordv1.Commit, event *recordv1.Row) error {
-	to := protoref.Entity(event.GetDestination())
+	to := model.RefOf(event.GetDestination())
 	last, err := o.lastNumber(to)
 	for _, before := range slices.Backward(commit.GetRows()) {
-		if protoref.Entity(before.GetDestination()) == to {
+		if model.RefOf(before.GetDestination()) == to {
 			last = before.GetLaneSequence()
 			break
 		}

@@ -6,7 +6,6 @@ import (
 
 	"writ/actors/internal/relay"
 	"writ/base/model"
-	"writ/base/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -16,7 +15,7 @@ func TestLaneNumbersKept(t *testing.T) {
 	o := &outbox{a: &activation{usage: &Usage{}}}
 	for i := range 3 * relay.MaxIdleLanes {
 		to := model.Ref{Tenant: "t", Kind: "b", ID: fmt.Sprint(i)}
-		events := []*recordv1.Row{{Destination: protoref.Of(to), LaneSequence: 1}, {Destination: protoref.Of(to), LaneSequence: 2}}
+		events := []*recordv1.Row{{Destination: model.RecordRef(to), LaneSequence: 1}, {Destination: model.RecordRef(to), LaneSequence: 2}}
 		o.proposed(events)
 		for j := range events {
 			if n, err := o.lastNumber(to); n != 2 {

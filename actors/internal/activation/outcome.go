@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"writ/actors/internal/admission"
-	"writ/actors/internal/nanos"
 	"writ/base/metastate"
 	"writ/base/model"
 	recordv1 "writ/proto/writ/record/v1"
@@ -149,7 +148,7 @@ func (cmds *commands) cancel(c *admission.Call, o *outcome) {
 	}
 	key := &recordv1.Key{AcceptedAt: d.now.UnixNano()}
 	if !o.issuedAt.IsZero() {
-		key.AcceptedAt = cmds.accepted(key.GetAcceptedAt(), nanos.Of(o.issuedAt))
+		key.AcceptedAt = cmds.accepted(key.GetAcceptedAt(), model.Nanos(o.issuedAt))
 	}
 	result := &recordv1.Outcome{Decision: recordv1.Outcome_CANCELLED, Version: a.current.version + 1}
 	d.outcome, d.bookkeeping = result, true

@@ -26,7 +26,7 @@ import (
 var errUnknownStep = errors.New("this node does not know the saga or its step" + reserveHint)
 
 func (sg *sagas) inFlightID(s *openSaga) string {
-	return commandInFlight(sg.a.ref, timerCommands+s.Command, record.OpenSagaPrefix+s.Id)
+	return commandInFlight(sg.a.ref, timerCommands+s.Command, model.OpenSagaPrefix+s.Id)
 }
 
 // answered stores the answer that an event brings to a saga.
@@ -45,11 +45,11 @@ func (sg *sagas) answered(d *decision, event *recordv1.Row, raw *sinkv1.Answer) 
 		return s.Answered(call, answer)
 	}
 	// Copying and encoding a saga for each answer of a wide join would take time in proportion to the square of its width.
-	if timer := sg.a.sharedSaga(record.OpenSagaPrefix+id, len(raw.GetBody())); timer != nil && d.mergeable {
+	if timer := sg.a.sharedSaga(model.OpenSagaPrefix+id, len(raw.GetBody())); timer != nil && d.mergeable {
 		s := sg.open(timer, d.now)
 		if answer, err := sg.readAnswer(s, event, raw); err == nil && s.IsPartial(call, answer) {
 			rec(s, answer)
-			sg.a.shared.changedInPlace(record.OpenSagaPrefix+id, len(raw.GetBody()))
+			sg.a.shared.changedInPlace(model.OpenSagaPrefix+id, len(raw.GetBody()))
 			d.own = &timerChanges{} // so that the answer's mark joins that record
 			return nil
 		}

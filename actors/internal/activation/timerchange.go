@@ -6,7 +6,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/internal/admission"
-	"writ/actors/internal/nanos"
 	"writ/actors/internal/timerqueue"
 	"writ/base/model"
 	"writ/base/record"
@@ -37,7 +36,7 @@ func (t *timers) change(c *admission.Call, req *nodev1.ChangeTimerRequest) {
 	// Make the timer fire now by changing Next, the time of its next attempt. Leave Due as it is, so that the
 	// handler sees the original due time, and a repeating timer keeps its schedule.
 	timer = proto.CloneOf(timer)
-	timer.Next, timer.Term = nanos.Due(t.a.cfg.Clock()), t.a.leadership.Term()
+	timer.Next, timer.Term = model.DueNanos(t.a.cfg.Clock()), t.a.leadership.Term()
 	clearFailures(timer)
 	if cancels { // a postponed request must be answered, so let its destination find it expired
 		timer.Request.Deadline = 1
@@ -55,7 +54,7 @@ func (t *timers) reset(c *admission.Call, name string, timer *recordv1.Timer) {
 	if calendar := timer.GetCalendar(); calendar.GetStart() > now {
 		calendar.Start = now
 	}
-	due := nanos.Add(now, time.Duration(timerqueue.Due(timer)-timer.GetSetAt()))
+	due := model.AddNanos(now, time.Duration(timerqueue.Due(timer)-timer.GetSetAt()))
 	if repeats(timer) {
 		after, err := occurrenceFinder(timer)
 		if err != nil {

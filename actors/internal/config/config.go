@@ -314,7 +314,7 @@ func (c *Config) Owns(shard uint32, ref model.Ref) (owns, known bool) {
 // LogReadError logs a failed read of the store. It logs nothing if the read failed because the shard has
 // split, since the work then continues in the shard's children.
 func (c *Config) LogReadError(message string, err error, where slog.Attr) {
-	if !shardmap.IsSealed(err) {
+	if !model.IsSealed(err) {
 		c.Logger.Error(message, where, slog.Any("error", err))
 	}
 }

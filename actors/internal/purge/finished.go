@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/internal/admission"
-	"writ/actors/internal/nanos"
 	"writ/actors/internal/timerqueue"
+	"writ/base/model"
 	"writ/base/record"
 	"writ/base/task"
 	recordv1 "writ/proto/writ/record/v1"
@@ -75,7 +75,7 @@ func (t *term) removeFinished(ctx context.Context, at removal) (removal, task.Re
 func (t *term) planFinished(due []record.DueTimer, now int64) (steps []*recordv1.Purge, postponed []record.DueTimer) {
 	var list []*recordv1.FinishedTimer
 	for _, d := range due {
-		if t.cfg.ClockLag != nil && d.SetAt != 0 && nanos.Add(d.At, t.cfg.ClockLag(time.Unix(0, d.SetAt))) > now {
+		if t.cfg.ClockLag != nil && d.SetAt != 0 && model.AddNanos(d.At, t.cfg.ClockLag(time.Unix(0, d.SetAt))) > now {
 			postponed = append(postponed, d)
 			continue
 		}

@@ -13,7 +13,6 @@ import (
 	"writ/actors/internal/admission"
 	"writ/actors/internal/relay"
 	"writ/base/model"
-	"writ/base/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -92,7 +91,7 @@ func (s *sweep) dropUnanswered(ctx context.Context, batches [][]*recordv1.IdleLa
 }
 
 func nameOf(lane *recordv1.IdleLane) laneName {
-	return laneName{protoref.Entity(lane.GetSource()), protoref.Entity(lane.GetDestination())}
+	return laneName{model.RefOf(lane.GetSource()), model.RefOf(lane.GetDestination())}
 }
 
 // unanswered returns those of the given lanes whose destination may hold an undelivered answer. That includes all
@@ -102,7 +101,7 @@ func (t *term) unanswered(ctx context.Context, calls []laneName, unreachable map
 	for _, call := range calls {
 		shard := t.cfg.ShardOf(call.destination)
 		open[call] = true
-		byShard[shard] = append(byShard[shard], &recordv1.IdleLane{Source: protoref.Of(call.destination), Destination: protoref.Of(call.source)})
+		byShard[shard] = append(byShard[shard], &recordv1.IdleLane{Source: model.RecordRef(call.destination), Destination: model.RecordRef(call.source)})
 	}
 	maps.DeleteFunc(byShard, func(shard uint32, _ []*recordv1.IdleLane) bool { return unreachable[shard] })
 	var mu sync.Mutex

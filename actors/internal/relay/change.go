@@ -7,7 +7,6 @@ import (
 	"writ/actors/internal/config"
 	"writ/actors/internal/small"
 	"writ/base/model"
-	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -105,7 +104,7 @@ func checkSkip(store config.Store, source model.Ref, event *recordv1.Row) error 
 		return model.Errorf(model.Invalid, "the call has ended: replay or resume the lane, and it will be acknowledged")
 	}
 	if r := event.GetRequest(); r.GetSaga() != "" && !r.GetCommand() {
-		if open, err := store.Timer(source, record.OpenSagaPrefix+r.GetSaga()); open == nil { // it is abandoned
+		if open, err := store.Timer(source, model.OpenSagaPrefix+r.GetSaga()); open == nil { // it is abandoned
 			return err
 		}
 		return model.Errorf(model.Invalid,

@@ -12,7 +12,6 @@ import (
 	"writ/actors/internal/config"
 	"writ/actors/internal/small"
 	"writ/base/model"
-	"writ/base/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -54,7 +53,7 @@ type Work interface {
 func (m Committed) Lanes() iter.Seq[model.Ref] {
 	return func(yield func(model.Ref) bool) {
 		for _, event := range m {
-			if !yield(protoref.Entity(event.GetDestination())) {
+			if !yield(model.RefOf(event.GetDestination())) {
 				return
 			}
 		}
@@ -308,7 +307,7 @@ func (r *relay) reload(l *Lane) {
 // grow adds the events of a commit to their lanes.
 func (r *relay) grow(events []*recordv1.Row) {
 	for _, event := range events {
-		switch l, n := r.lanes.Get(protoref.Entity(event.GetDestination())), event.GetLaneSequence(); {
+		switch l, n := r.lanes.Get(model.RefOf(event.GetDestination())), event.GetLaneSequence(); {
 		case l == nil: // the lane is not in memory, and is read from the store below
 		case event.GetDirect() != nil && l.busy: // the lane has waited for the result of this event's direct attempt
 			l.state.numbered = max(l.state.numbered, n)
@@ -326,11 +325,11 @@ func (r *relay) grow(events []*recordv1.Row) {
 	}
 	for _, event := range events {
 		if event.GetAwaited() != nil || event.GetRequest() != nil || event.GetAnswers() != nil {
-			r.lane(protoref.Entity(event.GetDestination())).urgent = true
+			r.lane(model.RefOf(event.GetDestination())).urgent = true
 		}
 	}
 	for _, event := range slices.Backward(events) {
-		r.step(r.lane(protoref.Entity(event.GetDestination())), event)
+		r.step(r.lane(model.RefOf(event.GetDestination())), event)
 	}
 }
 

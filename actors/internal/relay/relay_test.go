@@ -7,7 +7,6 @@ import (
 
 	"writ/actors/internal/config"
 	"writ/base/model"
-	"writ/base/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -28,7 +27,7 @@ func TestLanesKept(t *testing.T) {
 	t.Parallel()
 	r := &relay{Counts: &Counts{}, Store: pausedLanes{}, Leadership: endless{}}
 	for i := range 3 * MaxIdleLanes {
-		to := protoref.Of(model.Ref{Tenant: "t", Kind: "b", ID: fmt.Sprint(i)})
+		to := model.RecordRef(model.Ref{Tenant: "t", Kind: "b", ID: fmt.Sprint(i)})
 		for n := range uint64(2) {
 			r.Counts.Relaying.Add(1)
 			r.work(Committed{{Destination: to, LaneSequence: n + 1}})

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"log/slog"
 
+	"writ/base/model"
 	"writ/base/observe"
-	"writ/base/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -36,7 +36,7 @@ func (s *Sender) SendSpan(event *recordv1.Row, attempt, events int) observe.Span
 		return nil
 	}
 	return s.cfg.Tracer.Follow(event.GetTrace(), observe.SendSpan, append(append(observe.EntityAttrs("writ.destination",
-		protoref.Entity(event.GetDestination())), observe.EventAttrs(event)...),
+		model.RefOf(event.GetDestination())), observe.EventAttrs(event)...),
 		slog.Int("writ.attempt", attempt), slog.Int("writ.rows", events))...)
 }
 

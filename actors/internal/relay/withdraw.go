@@ -6,7 +6,6 @@ import (
 	"writ/actors/apps/saga"
 	"writ/actors/internal/config"
 	"writ/base/model"
-	"writ/base/record"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -29,7 +28,7 @@ func markWithdrawn(store config.Store, source model.Ref, events []*recordv1.Row)
 		if request.GetSaga() != id {
 			var err error
 			id = request.GetSaga()
-			if timer, err = store.Timer(source, record.OpenSagaPrefix+id); err != nil {
+			if timer, err = store.Timer(source, model.OpenSagaPrefix+id); err != nil {
 				return err
 			}
 		}

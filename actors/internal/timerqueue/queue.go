@@ -12,7 +12,6 @@ import (
 	"writ/actors/internal/actorsystem"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
-	"writ/actors/internal/nanos"
 	"writ/base/model"
 	"writ/base/record"
 	"writ/base/task"
@@ -26,7 +25,7 @@ func EarliestFiring(timer *recordv1.Timer, term uint64, skew time.Duration) int6
 	if timer.GetTerm() == term {
 		return timer.GetNext()
 	}
-	return nanos.Add(timer.GetNext(), skew)
+	return model.AddNanos(timer.GetNext(), skew)
 }
 
 const (

@@ -23,7 +23,6 @@ import (
 	"writ/actors/entitytest"
 	"writ/base/format"
 	"writ/base/model"
-	"writ/base/protoref"
 	"writ/base/testutil"
 	"writ/cmd/node/node"
 	"writ/internal/services/backup"
@@ -386,7 +385,7 @@ func testClosingLaneWhoseDestinationLacksAnEvent(t *testing.T) {
 	for _, to := range []string{"lacks", "purged"} {
 		noError(t, store.RaiseLane(persistence.LaneName{Source: ref("x"), Destination: ref(to)}, 2))
 		meta, term := store.Meta(), uint64(100) // beyond the log, which a recovery would apply on top
-		step := &recordv1.Purge{Step: recordv1.Purge_CLOSE_LANE, Entity: protoref.Of(ref("x")), Other: protoref.Of(ref(to)), Number: 2}
+		step := &recordv1.Purge{Step: recordv1.Purge_CLOSE_LANE, Entity: model.RecordRef(ref("x")), Other: model.RecordRef(ref(to)), Number: 2}
 		entry, _ := proto.Marshal(&recordv1.Entry{Format: format.Oldest, Records: []*recordv1.Record{
 			{Epoch: meta.GetEpoch(), Term: term, Body: &recordv1.Record_Purge{Purge: step}},
 		}})

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/base/commandjson"
-	"writ/base/protoref"
+	"writ/base/model"
 	"writ/base/textutil"
 	"writ/internal/api/auth"
 	"writ/internal/services/backup"
@@ -167,7 +167,7 @@ func readObject(path string) ([]byte, error) {
 func (c *entitiesRepairCommand) readBackup(ctx context.Context, std streams, req *nodev1.RepairEntityRequest) error {
 	return unpackBackup(ctx, std, &backupPoint{backupPlace{c.From}, c.KeyFile, c.Backup, c.At}, c.Scratch, func(_ context.Context, cut *backup.Cut, files []string) (err error) {
 		req.Origin, req.ReplaceTables = fmt.Sprintf("backup %s, cut at %s", cut.ID, cut.Until.Format(backup.TimeLayout)), true
-		req.State, req.Entries, err = export.ReadEntity(files, protoref.Entity(req.GetEntity()), maxRepairBytes)
+		req.State, req.Entries, err = export.ReadEntity(files, model.RefOf(req.GetEntity()), maxRepairBytes)
 		return err
 	})
 }

@@ -10,7 +10,7 @@ import (
 
 	"writ/actors/apps/definitions"
 	"writ/actors/sink"
-	"writ/base/protoref"
+	"writ/base/model"
 	"writ/base/task"
 	"writ/connectors"
 	"writ/internal/node/localnode"
@@ -98,7 +98,7 @@ func (n *Node) resumeShard(ctx context.Context, p *localnode.Parts, shard uint32
 			if sink.AwaitsDefinition(l.Destination.Kind, l.Lane) && n.sinks.Find(l.Destination.Kind) == nil {
 				resuming.Go(func() {
 					_ = p.Runtime.UpdateLane(ctx, shard, &recordv1.LaneUpdate{
-						Source: protoref.Of(l.Source), Destination: protoref.Of(l.Destination), Change: &recordv1.LaneUpdate_Resume{Resume: true},
+						Source: model.RecordRef(l.Source), Destination: model.RecordRef(l.Destination), Change: &recordv1.LaneUpdate_Resume{Resume: true},
 					})
 				})
 			}

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"writ/actors/entity"
-	"writ/base/protoref"
+	"writ/base/model"
 	"writ/base/testutil"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -99,7 +99,7 @@ func (c *Cluster) drained(ctx context.Context, admin nodev1.AdminServiceClient) 
 	c.tb.Helper()
 	var waiting error
 	err := adminclient.EachLane(ctx, admin, &nodev1.ListLanesRequest{}, func(l adminclient.Lane) error {
-		name := fmt.Sprintf("the lane from %v to %v", protoref.Entity(l.Info.GetSource()), protoref.Entity(l.Info.GetDestination()))
+		name := fmt.Sprintf("the lane from %v to %v", model.RefOf(l.Info.GetSource()), model.RefOf(l.Info.GetDestination()))
 		if l.Info.GetLane().GetStatus() == recordv1.Lane_PARKED {
 			c.tb.Fatalf("%s is parked: %s", name, l.Info.GetLane().GetReason())
 		}

@@ -8,7 +8,6 @@ import (
 	"writ/base/model"
 	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/sharding/shardmap"
 )
 
 // TestCallFollowsASplit: the router asks a sealed shard once, and then asks the child until it has a leader.
@@ -22,7 +21,7 @@ func TestCallFollowsASplit(t *testing.T) {
 		switch {
 		case req.GetShard() == accountShard():
 			atParent.Add(1)
-			return nil, shardmap.ErrSealed(req.GetShard())
+			return nil, model.ErrSealed(req.GetShard())
 		case atChild.Add(1) <= unborn:
 			return nil, model.Errorf(model.NotExecuted, "no replica")
 		}

@@ -237,7 +237,7 @@ func atOwner[Resp any](r *Router, ref model.Ref, ask func(shard uint32) (Resp, e
 		return resp, NotFormed()
 	}
 	for shard := shards.LocateHash(hash); ; {
-		if resp, err = ask(shard); !shardmap.IsSealed(err) {
+		if resp, err = ask(shard); !model.IsSealed(err) {
 			return resp, err
 		}
 		child := r.cfg.Table.Map().LocateHash(hash)
@@ -251,7 +251,7 @@ func atOwner[Resp any](r *Router, ref model.Ref, ask func(shard uint32) (Resp, e
 // hasSplit reports whether a shard has split. That is the case if the routing table says so, or if the given
 // error says that the shard is sealed. In the latter case, hasSplit also updates the table.
 func (r *Router) hasSplit(shard uint32, refusal error) bool {
-	if shardmap.IsSealed(refusal) {
+	if model.IsSealed(refusal) {
 		r.cfg.Table.NoteSealed(shard)
 		return true
 	}
@@ -276,7 +276,7 @@ func toLeaderOf[Resp any](ctx context.Context, r *Router, shard uint32, wait tim
 			return resp, err
 		}
 		if r.hasSplit(shard, err) {
-			return none, shardmap.ErrSealed(shard)
+			return none, model.ErrSealed(shard)
 		}
 		if over == nil {
 			over = time.After(wait)
@@ -325,7 +325,7 @@ func follow[Resp any](ctx context.Context, shard uint32, candidates []candidate,
 		if next, ok := redirect(at, err); ok {
 			return send(ctx, next)
 		}
-		if model.ReasonOf(err) != model.NotExecuted || shardmap.IsSealed(err) {
+		if model.ReasonOf(err) != model.NotExecuted || model.IsSealed(err) {
 			break
 		}
 	}
@@ -430,7 +430,7 @@ func anyReplicaOf[Resp any](ctx context.Context, r *Router, shard uint32, send s
 			return resp, err
 		}
 		if r.hasSplit(shard, err) {
-			return resp, shardmap.ErrSealed(shard)
+			return resp, model.ErrSealed(shard)
 		}
 		if r.cfg.Table.Placed(shard) || time.Since(began) > r.cfg.LeaderWait {
 			return resp, err
@@ -450,7 +450,7 @@ func eachReplica[Resp any](ctx context.Context, r *Router, shard uint32, send se
 	for _, at := range r.replicas(shard, leader) {
 		resp, err = send(ctx, at)
 		// A read has no effect, so it can be repeated at another replica even after an unknown outcome.
-		if reason := model.ReasonOf(err); reason != model.NotExecuted && reason != model.OutcomeUnknown || shardmap.IsSealed(err) {
+		if reason := model.ReasonOf(err); reason != model.NotExecuted && reason != model.OutcomeUnknown || model.IsSealed(err) {
 			return resp, err
 		}
 	}

@@ -31,7 +31,7 @@ const (
 )
 
 // IsSealed reports whether an error, which may be a gRPC status, says that the shard has split.
-func IsSealed(err error) bool { return shardmap.IsSealed(decoded(err)) }
+func IsSealed(err error) bool { return model.IsSealed(decoded(err)) }
 
 // NotExecuted reports whether an error, which may be a gRPC status, has the reason NOT_EXECUTED.
 func NotExecuted(err error) bool { return model.ReasonOf(decoded(err)) == model.NotExecuted }

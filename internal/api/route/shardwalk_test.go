@@ -21,7 +21,7 @@ func cluster(now sharding.Map, born time.Time) func(uint32) (uint32, error) {
 	return func(shard uint32) (uint32, error) {
 		switch {
 		case shardmap.HasSplit(now, shard):
-			return 0, fmt.Errorf("wrapped: %w", rpc.ToStatus(shardmap.ErrSealed(shard)))
+			return 0, fmt.Errorf("wrapped: %w", rpc.ToStatus(model.ErrSealed(shard)))
 		case shard >= uint32(now.Tree()) && time.Now().Before(born):
 			return 0, rpc.ToStatus(model.Errorf(model.NotExecuted, "no leader"))
 		}

@@ -46,7 +46,7 @@ func TestTimersOfAnIdleShardAreReadOnlyWhenTheirStateCanChange(t *testing.T) {
 		store := &countedTimers{timers: map[string]*recordv1.Timer{
 			"parked": {Due: in(-time.Hour)},
 			"later":  {Due: in(2 * time.Hour), Next: in(2 * time.Hour)},
-			record.OpenSagaPrefix + "s": {Due: in(24 * time.Hour), Next: in(24 * time.Hour), Saga: &recordv1.Saga{
+			model.OpenSagaPrefix + "s": {Due: in(24 * time.Hour), Next: in(24 * time.Hour), Saga: &recordv1.Saga{
 				State: recordv1.Saga_RUNNING, Deadline: in(4 * time.Hour), Steps: []*recordv1.SagaStep{{At: in(0)}},
 			}},
 		}}

@@ -13,7 +13,6 @@ import (
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
-	"writ/sharding/shardmap"
 )
 
 // Searchable returns this node's replica of a shard for queries such as lists and counts. It returns the zero
@@ -64,7 +63,7 @@ func (h Executor) Execute(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 		res, err := p.Runtime.ReadStale(req.GetShard(), req.GetTenant(), read)
 		// Refuse the read if the shard has split, because its data will never be updated again.
 		if h.node.Table.Sealed(req.GetShard()) {
-			err = shardmap.ErrSealed(req.GetShard())
+			err = model.ErrSealed(req.GetShard())
 		}
 		if err != nil {
 			return nil, err
@@ -92,14 +91,14 @@ func (h Executor) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequ
 }
 
 // redirected adds the shard's current leader to a NOT_EXECUTED error, because the caller's routing table may
-// be older than this node's. If the shard has split, it returns shardmap.ErrSealed instead.
+// be older than this node's. If the shard has split, it returns model.ErrSealed instead.
 func (h Executor) redirected(shard uint32, err error) error {
 	refused, ok := errors.AsType[*model.Error](err)
 	if !ok || refused.Reason != model.NotExecuted {
 		return err
 	}
 	if h.node.Table.Sealed(shard) {
-		return shardmap.ErrSealed(shard)
+		return model.ErrSealed(shard)
 	}
 	leader, term := h.node.Table.Leader(shard)
 	if leader == "" || leader == h.node.ID {

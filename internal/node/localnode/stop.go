@@ -11,7 +11,6 @@ import (
 
 	"writ/actors/sink"
 	"writ/base/model"
-	"writ/base/protoref"
 	"writ/base/syncutil"
 	"writ/persistence"
 	"writ/persistence/replica"
@@ -58,7 +57,7 @@ func (n *Node) OwnAttempts() *nodev1.OwnAttemptsResponse {
 			break
 		}
 		res.Attempts = append(res.Attempts, &nodev1.OpenAttempt{
-			Source: protoref.Of(a.Source), Destination: protoref.Of(a.Destination), LaneSequence: a.Position, Number: a.Number,
+			Source: model.RecordRef(a.Source), Destination: model.RecordRef(a.Destination), LaneSequence: a.Position, Number: a.Number,
 		})
 	}
 	return res
@@ -235,7 +234,7 @@ func (s *stopWait) unfinished() int {
 	for _, peer := range s.peers {
 		for _, listed := range peer.GetAttempts() {
 			a := sink.AttemptName{
-				Source: protoref.Entity(listed.GetSource()), Destination: protoref.Entity(listed.GetDestination()),
+				Source: model.RefOf(listed.GetSource()), Destination: model.RefOf(listed.GetDestination()),
 				Position: listed.GetLaneSequence(), Number: listed.GetNumber(),
 			}
 			open[a] = true

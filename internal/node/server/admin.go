@@ -21,7 +21,6 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/cluster"
 	"writ/sharding/membership"
-	"writ/sharding/shardmap"
 )
 
 // admin implements AdminService. Any node accepts a call, and forwards it to a shard's leader if necessary.
@@ -209,14 +208,14 @@ func (a *admin) DiskProbe(ctx context.Context, req *nodev1.DiskProbeRequest) (*n
 }
 
 // leading returns the shard's leadership if this node leads the shard, and otherwise nil. For a shard that
-// has split, it returns the error [shardmap.ErrSealed].
+// has split, it returns the error [model.ErrSealed].
 func (a *admin) leading(shard uint32) (*localnode.Parts, *replica.Leadership, error) {
 	p := a.node.Parts()
 	if p == nil {
 		return nil, nil, a.node.ErrNotFormed()
 	}
 	if a.node.Table.Sealed(shard) {
-		return nil, nil, shardmap.ErrSealed(shard)
+		return nil, nil, model.ErrSealed(shard)
 	}
 	if r := p.Host.Replica(shard); r != nil {
 		return p, r.Leadership(), nil

@@ -5,12 +5,12 @@ import (
 
 	"google.golang.org/grpc"
 
+	"writ/base/model"
 	"writ/base/rpc"
 	"writ/internal/services/verify"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
-	"writ/sharding/shardmap"
 )
 
 // verifyCluster implements verify.Cluster, through which the auditor reaches other shards and replicas.
@@ -45,7 +45,7 @@ func (a *admin) AuditShard(ctx context.Context, req *nodev1.AuditShardRequest) (
 	}
 	res, err := a.node.Auditor.AuditNow(ctx, r, leadership, req)
 	if a.node.Table.Sealed(req.GetShard()) { // it split during the audit, so the caller must audit its children
-		return nil, rpc.ToStatus(shardmap.ErrSealed(req.GetShard()))
+		return nil, rpc.ToStatus(model.ErrSealed(req.GetShard()))
 	}
 	return res, rpc.ToStatus(err)
 }

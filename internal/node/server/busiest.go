@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 
-	"writ/base/protoref"
+	"writ/base/model"
 	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -27,7 +27,7 @@ func (a *admin) ListBusiest(ctx context.Context, req *nodev1.ListBusiestRequest)
 	res := &nodev1.ListBusiestResponse{}
 	for _, e := range list {
 		res.Entities = append(res.Entities, &nodev1.BusyEntity{
-			Entity: protoref.Of(e.Ref), Node: a.node.ID, Shard: e.Shard, Busy: e.Busy, Handled: e.Handled, Refused: e.Refused,
+			Entity: model.RecordRef(e.Ref), Node: a.node.ID, Shard: e.Shard, Busy: e.Busy, Handled: e.Handled, Refused: e.Refused,
 			WaitingClients: uint32(e.Clients), WaitingBackground: uint32(e.Background),
 			WaitSeconds: e.Wait.Seconds(), RunningSeconds: e.Running.Seconds(),
 		})

@@ -15,7 +15,6 @@ import (
 	"writ/base/rpc"
 	"writ/internal/node/localnode"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/sharding/shardmap"
 )
 
 // hopHeader marks an admin call that has already been forwarded. Such a call is not forwarded again, because
@@ -58,7 +57,7 @@ func forwardUnary[Req, Resp any](ctx context.Context, a *admin, shard uint32, re
 ) (*Resp, error) {
 	leader, _ := a.node.Table.Leader(shard)
 	res, err := forwardTo(ctx, a, leader, shardName(shard), req, call)
-	if err = a.node.noteSeal(shard, err); shardmap.IsSealed(err) {
+	if err = a.node.noteSeal(shard, err); model.IsSealed(err) {
 		return nil, rpc.ToStatus(err)
 	}
 	return res, err
@@ -130,7 +129,7 @@ func forwardStream[Req, Resp any](a *admin, out grpc.ServerStreamingServer[Resp]
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
-		if err = a.node.noteSeal(shard, err); shardmap.IsSealed(err) {
+		if err = a.node.noteSeal(shard, err); model.IsSealed(err) {
 			return rpc.ToStatus(err)
 		} else if err != nil {
 			return unreachable(leader, shardName(shard), err)

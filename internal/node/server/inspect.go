@@ -7,7 +7,6 @@ import (
 
 	"writ/base/metastate"
 	"writ/base/model"
-	"writ/base/protoref"
 	"writ/base/rpc"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -15,7 +14,7 @@ import (
 
 // Inspect implements AdminService. It describes everything that is stored about one entity.
 func (a *admin) Inspect(ctx context.Context, req *nodev1.InspectRequest) (*nodev1.InspectResponse, error) {
-	ref := protoref.Entity(req.GetEntity())
+	ref := model.RefOf(req.GetEntity())
 	if ref.Tenant == "" || ref.Kind == "" || ref.ID == "" {
 		return nil, rpc.ToStatus(model.Errorf(model.Invalid, "the entity needs a tenant, kind and id"))
 	}
@@ -79,7 +78,7 @@ func (a *admin) ListTimers(req *nodev1.ListTimersRequest, stream grpc.ServerStre
 	runtime := a.node.Parts().Runtime
 	return rpc.ToStatus(ListTimers(stream.Context(), store, req, a.node.Clocks.ClusterTime().UnixNano(), func(t *nodev1.TimerInfo) error {
 		if t.GetLate() > 0 && t.GetTimer().GetNext() != 0 && t.GetTimer().GetReason() == "" {
-			t.Timer.Reason = runtime.TimerDelay(req.GetShard(), protoref.Entity(t.GetEntity()), t.GetName())
+			t.Timer.Reason = runtime.TimerDelay(req.GetShard(), model.RefOf(t.GetEntity()), t.GetName())
 		}
 		return stream.Send(t)
 	}))

@@ -11,7 +11,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/base/model"
-	"writ/base/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -43,7 +42,7 @@ func newHub(t *testing.T, payees, waiting int) *hub {
 	t.Cleanup(func() { _ = store.Close() })
 	h := &hub{store: store, ref: model.Ref{Tenant: "default", Kind: "hub", ID: "h"}, key: "pay"}
 	commit := &recordv1.Commit{
-		Entity: protoref.Of(h.ref), Mutations: []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: &recordv1.Payload{Type: "t"}}},
+		Entity: model.RecordRef(h.ref), Mutations: []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: &recordv1.Payload{Type: "t"}}},
 		Key:     &recordv1.Key{CommandType: "t", Key: []byte(h.key), AcceptedAt: 1, ExpiresAt: int64(time.Hour), FingerprintAlgorithm: 1, Fingerprint: []byte{1}},
 		Outcome: &recordv1.Outcome{Decision: recordv1.Outcome_EXECUTED, Version: 1, Rows: uint32(payees), Emitted: []*recordv1.Emitted{{Kind: "payee", Id: payee(payees - 1), LaneSequence: 1, Rows: 1}}},
 	}
@@ -57,7 +56,7 @@ func newHub(t *testing.T, payees, waiting int) *hub {
 	var confirms []*recordv1.Record
 	for i := waiting; i < payees; i++ {
 		confirms = append(confirms, &recordv1.Record{Epoch: 1, Term: 1, Body: &recordv1.Record_Lane{Lane: &recordv1.LaneUpdate{
-			Source: protoref.Of(h.ref), Destination: &recordv1.Ref{Tenant: "default", Kind: "payee", Id: payee(i)}, Change: &recordv1.LaneUpdate_Confirm{Confirm: 1},
+			Source: model.RecordRef(h.ref), Destination: &recordv1.Ref{Tenant: "default", Kind: "payee", Id: payee(i)}, Change: &recordv1.LaneUpdate_Confirm{Confirm: 1},
 		}}})
 	}
 	h.apply(t, confirms...)

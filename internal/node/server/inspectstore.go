@@ -7,7 +7,6 @@ import (
 	"writ/actors/apps/saga"
 	"writ/actors/sink"
 	"writ/base/model"
-	"writ/base/protoref"
 	"writ/base/record"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -49,7 +48,7 @@ func Inspect(store *persistence.Store, def *model.Definition, ref model.Ref, req
 		return err
 	}
 	if req.GetSource() != nil {
-		mark, err := store.Applied(ref, protoref.Entity(req.GetSource()))
+		mark, err := store.Applied(ref, model.RefOf(req.GetSource()))
 		if err != nil {
 			return err
 		}
@@ -61,7 +60,7 @@ func Inspect(store *persistence.Store, def *model.Definition, ref model.Ref, req
 			res.CutIncoming = true
 			break
 		}
-		res.Incoming = append(res.Incoming, &nodev1.AuditLane{Source: protoref.Of(m.Source), Destination: protoref.Of(ref), Applied: m.Mark.GetLaneSequence(), Base: m.Mark.GetBase()})
+		res.Incoming = append(res.Incoming, &nodev1.AuditLane{Source: model.RecordRef(m.Source), Destination: model.RecordRef(ref), Applied: m.Mark.GetLaneSequence(), Base: m.Mark.GetBase()})
 	}
 	return err
 }
@@ -132,7 +131,7 @@ func inspectOutgoing(store *persistence.Store, ref model.Ref, req *nodev1.Inspec
 		}
 		if lane != nil && !known[to] {
 			known[to] = true
-			named = append(named, &nodev1.InspectedLane{Destination: protoref.Of(to), Lane: lane})
+			named = append(named, &nodev1.InspectedLane{Destination: model.RecordRef(to), Lane: lane})
 		}
 	}
 	ofChain, err := chainLanes(store, ref, req)
@@ -142,7 +141,7 @@ func inspectOutgoing(store *persistence.Store, ref model.Ref, req *nodev1.Inspec
 	for _, l := range ofChain {
 		if !known[l.Destination] && len(named) < maxInspected {
 			known[l.Destination] = true
-			named = append(named, &nodev1.InspectedLane{Destination: protoref.Of(l.Destination), Lane: l.Lane})
+			named = append(named, &nodev1.InspectedLane{Destination: model.RecordRef(l.Destination), Lane: l.Lane})
 		}
 	}
 	others, cut, err := otherLanes(store, ref, known, maxInspected-len(named))
@@ -155,7 +154,7 @@ func inspectOutgoing(store *persistence.Store, ref model.Ref, req *nodev1.Inspec
 		if waiting(l.GetLane()) == 0 {
 			break
 		}
-		at := persistence.LaneName{Source: ref, Destination: protoref.Entity(l.GetDestination())}
+		at := persistence.LaneName{Source: ref, Destination: model.RefOf(l.GetDestination())}
 		if err := eachEvent(store, persistence.LaneState{LaneName: at, Lane: l.GetLane()}, maxInspected, func(event *recordv1.Row, _ uint64) error {
 			l.Rows = append(l.Rows, event)
 			return nil
@@ -174,7 +173,7 @@ func chainLanes(store *persistence.Store, ref model.Ref, req *nodev1.InspectRequ
 	}
 	lanes, err := store.LanesFrom(persistence.LaneName{Source: ref}, false, 4*pageSize)
 	if err == nil && req.GetSource() != nil {
-		back := persistence.LaneState{Source: ref, Destination: protoref.Entity(req.GetSource())}
+		back := persistence.LaneState{Source: ref, Destination: model.RefOf(req.GetSource())}
 		back.Lane, err = store.Lane(ref, back.Destination)
 		lanes = append(lanes, back)
 	}
@@ -188,7 +187,7 @@ func otherLanes(store *persistence.Store, source model.Ref, known map[model.Ref]
 	add := func(page []persistence.LaneState) {
 		for _, l := range page {
 			if !known[l.Destination] {
-				lanes = append(lanes, &nodev1.InspectedLane{Destination: protoref.Of(l.Destination), Lane: l.Lane})
+				lanes = append(lanes, &nodev1.InspectedLane{Destination: model.RecordRef(l.Destination), Lane: l.Lane})
 			}
 		}
 		slices.SortFunc(lanes, byWaiting)
@@ -211,7 +210,7 @@ func otherLanes(store *persistence.Store, source model.Ref, known map[model.Ref]
 		return lanes, cut, nil // lanes with waiting events already fill the list
 	}
 	for _, l := range lanes {
-		known[protoref.Entity(l.GetDestination())] = true
+		known[model.RefOf(l.GetDestination())] = true
 	}
 	// Read enough lanes to fill the list even if all those in "known" are skipped. Read one more to detect
 	// whether the list is incomplete.

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"writ/base/model"
-	"writ/base/protoref"
 	"writ/base/record"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -111,7 +110,7 @@ func (s Lanes) Show(req *nodev1.ShowLaneRequest, at persistence.LaneName, lane *
 
 // Info describes a lane.
 func (s Lanes) Info(at persistence.LaneName, lane *recordv1.Lane) *nodev1.LaneInfo {
-	info := &nodev1.LaneInfo{Source: protoref.Of(at.Source), Destination: protoref.Of(at.Destination), Lane: lane}
+	info := &nodev1.LaneInfo{Source: model.RecordRef(at.Source), Destination: model.RecordRef(at.Destination), Lane: lane}
 	if lane.GetStatus() == recordv1.Lane_ACTIVE && waiting(lane) > 0 || lane.GetClosing() {
 		info.Trouble = s.Trouble(at)
 	}

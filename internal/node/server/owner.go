@@ -30,7 +30,7 @@ func atOwner[Resp any](ctx context.Context, a *admin, ref model.Ref, answer func
 	}
 	return route.AtOwner(ctx, shards, ref, func(shard uint32) (*Resp, error) {
 		res, err := answer(shard)
-		if err = a.node.noteSeal(shard, err); shardmap.IsSealed(err) {
+		if err = a.node.noteSeal(shard, err); model.IsSealed(err) {
 			return nil, rpc.ToStatus(err)
 		}
 		return res, err
@@ -39,14 +39,14 @@ func atOwner[Resp any](ctx context.Context, a *admin, ref model.Ref, answer func
 
 // noteSeal updates the routing table if err says that a shard has split, so that later calls reach its
 // children. It returns err, with one exception: for a shard that is known to have split, NOT_EXECUTED becomes
-// [shardmap.ErrSealed]. Otherwise the caller could mistake the split for a change of leader, and retry on the
+// [model.ErrSealed]. Otherwise the caller could mistake the split for a change of leader, and retry on the
 // parent.
 func (s *Server) noteSeal(shard uint32, err error) error {
 	if route.IsSealed(err) {
 		s.Table.NoteSealed(shard)
 	}
 	if route.NotExecuted(err) && s.Table.Sealed(shard) {
-		return shardmap.ErrSealed(shard)
+		return model.ErrSealed(shard)
 	}
 	return err
 }

@@ -7,7 +7,6 @@ import (
 	"writ/base/model"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/sharding/shardmap"
 )
 
 // ask sends req to the named node. It calls "here" if that is the local node, and otherwise "there", which
@@ -29,12 +28,12 @@ func ask[Req, Resp any](ctx context.Context, n *Server, node string, req *Req,
 }
 
 // askLeader is like ask, but sends req to the leader of a shard. If the shard has split, it updates the
-// routing table and returns [shardmap.ErrSealed].
+// routing table and returns [model.ErrSealed].
 func askLeader[Req, Resp any](ctx context.Context, n *Server, shard uint32, req *Req,
 	here func(control, context.Context, *Req) (*Resp, error), there func(context.Context, string, *Req) (*Resp, error),
 ) (*Resp, error) {
 	if n.Table.Sealed(shard) {
-		return nil, shardmap.ErrSealed(shard)
+		return nil, model.ErrSealed(shard)
 	}
 	leader, _ := n.Table.Leader(shard)
 	res, err := ask(ctx, n, leader, req, here, there)

@@ -3,7 +3,7 @@ package server
 import (
 	"context"
 
-	"writ/base/protoref"
+	"writ/base/model"
 	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -13,7 +13,7 @@ func (a *admin) RepairEntity(ctx context.Context, req *nodev1.RepairEntityReques
 	if err := a.node.Schemas.Check(req.GetEntity().GetKind()); err != nil {
 		return nil, rpc.ToStatus(err)
 	}
-	return atOwner(ctx, a, protoref.Entity(req.GetEntity()), func(shard uint32) (*nodev1.RepairEntityResponse, error) {
+	return atOwner(ctx, a, model.RefOf(req.GetEntity()), func(shard uint32) (*nodev1.RepairEntityResponse, error) {
 		p, leadership, err := a.leading(shard)
 		if err != nil {
 			return nil, rpc.ToStatus(err)

@@ -17,7 +17,6 @@ import (
 	"writ/actors/apps/stored"
 	"writ/actors/sink"
 	"writ/base/model"
-	"writ/base/protoref"
 	"writ/base/record"
 	"writ/base/rpc"
 	"writ/base/textutil"
@@ -152,7 +151,7 @@ func (l *sagaListing) add(ref model.Ref, timer *recordv1.Timer) (err error) {
 		return nil
 	}
 	info := &nodev1.SagaInfo{
-		Entity: protoref.Of(ref), Saga: s, Revision: timer.GetSet(), BeganAt: s.GetSteps()[0].GetAt(),
+		Entity: model.RecordRef(ref), Saga: s, Revision: timer.GetSet(), BeganAt: s.GetSteps()[0].GetAt(),
 		State: status.State, Step: status.Step, Problem: status.Problem, WaitsFor: status.WaitsFor, Reason: status.Reason,
 	}
 	if by := s.GetRequestedBy(); by != nil {

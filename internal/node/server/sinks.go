@@ -6,7 +6,6 @@ import (
 
 	"writ/actors/sink"
 	"writ/base/model"
-	"writ/base/protoref"
 	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -14,7 +13,7 @@ import (
 
 // SettleCall implements AdminService.
 func (a *admin) SettleCall(ctx context.Context, req *nodev1.SettleCallRequest) (*nodev1.SettleCallResponse, error) {
-	return atOwner(ctx, a, protoref.Entity(req.GetEntity()), func(shard uint32) (*nodev1.SettleCallResponse, error) { return a.settleCall(ctx, shard, req) })
+	return atOwner(ctx, a, model.RefOf(req.GetEntity()), func(shard uint32) (*nodev1.SettleCallResponse, error) { return a.settleCall(ctx, shard, req) })
 }
 
 func (a *admin) settleCall(ctx context.Context, shard uint32, req *nodev1.SettleCallRequest) (*nodev1.SettleCallResponse, error) {
@@ -61,7 +60,7 @@ func (a *admin) EraseCallReasons(ctx context.Context, req *nodev1.EraseCallReaso
 			res.UndefinedSinks = append(res.UndefinedSinks, ref.Kind)
 			return nil
 		}
-		_, err := a.node.Parts().Runtime.SettleCall(ctx, req.GetShard(), &nodev1.SettleCallRequest{Entity: protoref.Of(ref), EraseReasons: true})
+		_, err := a.node.Parts().Runtime.SettleCall(ctx, req.GetShard(), &nodev1.SettleCallRequest{Entity: model.RecordRef(ref), EraseReasons: true})
 		return err
 	})
 	return res, rpc.ToStatus(err)

@@ -8,7 +8,6 @@ import (
 
 	"writ/actors"
 	"writ/base/model"
-	"writ/base/protoref"
 	"writ/base/record"
 	"writ/base/rpc"
 	"writ/persistence"
@@ -192,14 +191,14 @@ func timerMatches(req *nodev1.ListTimersRequest, t timerAt, now int64) bool {
 
 func timerInfo(t timerAt, now int64) *nodev1.TimerInfo {
 	return &nodev1.TimerInfo{
-		Entity: protoref.Of(t.ref), Name: t.name, Timer: t.timer, Bytes: t.bytes, Late: max(0, now-t.timer.GetDue()),
+		Entity: model.RecordRef(t.ref), Name: t.name, Timer: t.timer, Bytes: t.bytes, Late: max(0, now-t.timer.GetDue()),
 		Problem: actors.TimerProblem(t.timer, now),
 	}
 }
 
 // ChangeTimer implements AdminService.
 func (a *admin) ChangeTimer(ctx context.Context, req *nodev1.ChangeTimerRequest) (*nodev1.ChangeTimerResponse, error) {
-	return atOwner(ctx, a, protoref.Entity(req.GetEntity()), func(shard uint32) (*nodev1.ChangeTimerResponse, error) { return a.changeTimer(ctx, shard, req) })
+	return atOwner(ctx, a, model.RefOf(req.GetEntity()), func(shard uint32) (*nodev1.ChangeTimerResponse, error) { return a.changeTimer(ctx, shard, req) })
 }
 
 func (a *admin) changeTimer(ctx context.Context, shard uint32, req *nodev1.ChangeTimerRequest) (*nodev1.ChangeTimerResponse, error) {

@@ -10,7 +10,6 @@ import (
 	"writ/actors/apps/journal"
 	"writ/base/format"
 	"writ/base/model"
-	"writ/base/protoref"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -64,7 +63,7 @@ const purgeSequence = math.MaxUint64
 // mark for that lane only afterwards, so that removal depends on this step. The step's sequence number is
 // purgeSequence minus the lane's position, so that it cannot collide with the number of a real event.
 func idleRemoval(lane *recordv1.IdleLane) step {
-	source, destination := protoref.Entity(lane.GetSource()), protoref.Entity(lane.GetDestination())
+	source, destination := model.RefOf(lane.GetSource()), model.RefOf(lane.GetDestination())
 	return step{source, destination, purgeSequence - lane.GetPosition(), false}
 }
 
@@ -97,7 +96,7 @@ func (c *causes) add(shard int, e *nodev1.LogEntry) error {
 	if err := errors.Join(proto.Unmarshal(e.GetData(), entry), format.Check("the log", entry.GetFormat())); err != nil {
 		return fmt.Errorf("entry %d of shard %d: %w", at.index, e.GetShard(), err)
 	}
-	ref := protoref.Entity
+	ref := model.RefOf
 	need := func(s step) { c.needs[at] = append(c.needs[at], s) }
 	for _, record := range entry.GetRecords() {
 		if lane := record.GetLane(); lane != nil {
@@ -160,7 +159,7 @@ func (c *causes) add(shard int, e *nodev1.LogEntry) error {
 // The switch is tracked as an event from the read model's kind to the ledger, with the revision as its
 // sequence number.
 func (c *causes) addSwitches(at position, commit *recordv1.Commit) error {
-	self := protoref.Entity(commit.GetEntity())
+	self := model.RefOf(commit.GetEntity())
 	stepOf := func(kind string, revision uint32, switched bool) step {
 		ledger := model.Ref{Tenant: self.Tenant, Kind: journal.LedgerKind}
 		return step{model.Ref{Tenant: self.Tenant, Kind: kind}, ledger, uint64(revision), switched}

@@ -13,7 +13,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/base/protoref"
+	"writ/base/model"
 	"writ/base/system"
 	"writ/internal/services/verify"
 	"writ/persistence"
@@ -313,7 +313,7 @@ func (r *rebuild) check(ctx context.Context) (err error) {
 
 func (r *rebuild) checkSource(end *nodev1.AuditLane) error {
 	r.content.Lanes++
-	from, to := protoref.Entity(end.GetSource()), protoref.Entity(end.GetDestination())
+	from, to := model.RefOf(end.GetSource()), model.RefOf(end.GetDestination())
 	mark, err := r.stores[r.owners.Locate(to)].Applied(to, from)
 	if err == nil && verify.Claimed(end, mark.GetLaneSequence()) > mark.GetLaneSequence() {
 		err = fmt.Errorf("lane %q → %q is confirmed up to %d, but applied only up to %d", from, to, end.GetConfirmed(), mark.GetLaneSequence())
@@ -322,7 +322,7 @@ func (r *rebuild) checkSource(end *nodev1.AuditLane) error {
 }
 
 func (r *rebuild) checkDestination(end *nodev1.AuditLane) error {
-	from, to := protoref.Entity(end.GetSource()), protoref.Entity(end.GetDestination())
+	from, to := model.RefOf(end.GetSource()), model.RefOf(end.GetDestination())
 	lane, err := verify.SourceEnd(r.stores[r.owners.Locate(from)], persistence.LaneName{Source: from, Destination: to})
 	if err == nil && end.GetApplied() > lane.GetNumbered() {
 		err = fmt.Errorf("lane %q → %q is applied up to %d, but numbered only up to %d", from, to, end.GetApplied(), lane.GetNumbered())

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"writ/base/model"
-	"writ/base/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -17,7 +16,7 @@ import (
 func (s *splitting) command(id, key string, at int64, reason string) {
 	ref := model.Ref{Tenant: "t", Kind: "memo", ID: id}
 	commit := &recordv1.Commit{
-		Entity: protoref.Of(ref), BaseVersion: s.versions[id],
+		Entity: model.RecordRef(ref), BaseVersion: s.versions[id],
 		Key:     &recordv1.Key{CommandType: "c", Key: []byte(key), FingerprintAlgorithm: model.FingerprintAlgorithm, Fingerprint: []byte("f"), AcceptedAt: at, ExpiresAt: int64(time.Hour)},
 		Outcome: &recordv1.Outcome{Decision: recordv1.Outcome_REJECTED, Reason: reason, Version: s.versions[id] + 1},
 	}

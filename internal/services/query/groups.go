@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"writ/base/model"
-	"writ/base/record"
 	"writ/internal/api/route"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -83,7 +82,7 @@ func searchGroups(store *persistence.Store, tenant string, req *nodev1.SearchGro
 		part.EventsStopped, err = eventsWaiting(store, persistence.StoppedLanes, tenant)
 	}
 	if err == nil {
-		part.SagasOpen, err = store.TenantHasTimer(tenant, record.OpenSagaPrefix, len(record.OpenSagaPrefix)+record.SagaIDLength)
+		part.SagasOpen, err = store.TenantHasTimer(tenant, model.OpenSagaPrefix, len(model.OpenSagaPrefix)+model.SagaIDLength)
 	}
 	return &nodev1.SearchResponse{Groups: part}, err
 }

@@ -17,7 +17,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/base/format"
-	"writ/base/protoref"
+	"writ/base/model"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -94,7 +94,7 @@ func (s *splitting) write(ids ...string) {
 	for _, id := range ids {
 		ref := entity.Ref{Tenant: "t", Kind: "memo", ID: id}
 		s.leader(s.now.Locate(ref)).Propose(&recordv1.Record{Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{
-			Entity: protoref.Of(ref), BaseVersion: s.versions[id],
+			Entity: model.RecordRef(ref), BaseVersion: s.versions[id],
 			Mutations: []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: &recordv1.Payload{Type: "writ.testing.v1.Told", Data: s.state}, Indexed: s.indexed}},
 		}}}, s.must)
 		s.versions[id]++
@@ -303,7 +303,7 @@ func TestStreamOfTenants(t *testing.T) {
 		stored := map[entity.Ref]uint64{}
 		commit := func(ref entity.Ref, mutations ...*recordv1.Mutation) {
 			s.leader(s.now.Locate(ref)).Propose(&recordv1.Record{Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{
-				Entity: protoref.Of(ref), BaseVersion: stored[ref], Mutations: mutations,
+				Entity: model.RecordRef(ref), BaseVersion: stored[ref], Mutations: mutations,
 			}}}, s.must)
 			stored[ref]++
 		}

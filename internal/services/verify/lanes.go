@@ -9,7 +9,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"writ/base/model"
-	"writ/base/protoref"
 	"writ/internal/api/route"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -279,7 +278,7 @@ func (p *pass) recordEnd(end laneEnd, here, base uint64, other *nodev1.AuditLane
 func (a *Auditor) Lookup(ctx context.Context, shard uint32, asDestination bool, names ...persistence.LaneName) ([]*nodev1.AuditLane, error) {
 	req := &nodev1.LookupLanesRequest{Shard: shard, AsDestination: asDestination}
 	for _, at := range names {
-		req.Lanes = append(req.Lanes, &nodev1.LaneName{Source: protoref.Of(at.Source), Destination: protoref.Of(at.Destination)})
+		req.Lanes = append(req.Lanes, &nodev1.LaneName{Source: model.RecordRef(at.Source), Destination: model.RecordRef(at.Destination)})
 	}
 	res, err := a.cluster.LookupLanes(ctx, req)
 	if err == nil && len(res.GetLanes()) != len(names) {
@@ -304,7 +303,7 @@ func (a *Auditor) Ends(ctx context.Context, store *persistence.Store, req *nodev
 	for first := range readers {
 		reading.Go(func() (err error) {
 			for i := first; i < len(names) && err == nil; i += readers {
-				at := persistence.LaneName{Source: protoref.Entity(names[i].GetSource()), Destination: protoref.Entity(names[i].GetDestination())}
+				at := persistence.LaneName{Source: model.RefOf(names[i].GetSource()), Destination: model.RefOf(names[i].GetDestination())}
 				res.Lanes[i], err = endOf(store, at, req.GetAsDestination())
 			}
 			return err
@@ -365,7 +364,7 @@ func SourceEnd(store *persistence.Store, at persistence.LaneName) (*nodev1.Audit
 
 func describe(at persistence.LaneName, lane *recordv1.Lane, mark *recordv1.Applied) *nodev1.AuditLane {
 	return &nodev1.AuditLane{
-		Source: protoref.Of(at.Source), Destination: protoref.Of(at.Destination), Applied: mark.GetLaneSequence(),
+		Source: model.RecordRef(at.Source), Destination: model.RecordRef(at.Destination), Applied: mark.GetLaneSequence(),
 		Numbered: lane.GetNumbered(), Confirmed: lane.GetConfirmed(), Skipped: lane.GetSkipped(), Pending: lane.GetNumbered() - lane.GetConfirmed(),
 		Closing: lane.GetClosing(), Base: max(lane.GetBase(), mark.GetBase()),
 	}

@@ -13,7 +13,6 @@ import (
 	"writ/persistence"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/sharding/shardmap"
 )
 
 // pass is one audit of one shard.
@@ -65,7 +64,7 @@ func (p *pass) inBackground(ctx context.Context, work func(context.Context) erro
 	if leading.Err() != nil || p.leadership.Context().Err() != nil {
 		return nil
 	}
-	if err != nil && !shardmap.IsSealed(err) {
+	if err != nil && !model.IsSealed(err) {
 		p.log.Warn("audit not finished", slog.Uint64("shard", uint64(p.replica.Shard())), slog.Any("error", err))
 	}
 	return err

@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"writ/base/protoref"
+	"writ/base/model"
 	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -45,12 +45,12 @@ func (splitsWhileListing) Status(context.Context, *nodev1.StatusRequest, ...grpc
 func (c splitsWhileListing) ListLanes(_ context.Context, req *nodev1.ListLanesRequest, _ ...grpc.CallOption) (grpc.ServerStreamingClient[nodev1.LaneInfo], error) {
 	s := &laneStream{end: io.EOF}
 	for _, id := range c.ids {
-		if id > req.GetAfter().GetSource().GetId() && shardmap.Owns(1, req.GetShard(), protoref.Entity(ref(id))) {
+		if id > req.GetAfter().GetSource().GetId() && shardmap.Owns(1, req.GetShard(), model.RefOf(ref(id))) {
 			s.lanes = append(s.lanes, &nodev1.LaneInfo{Source: ref(id)})
 		}
 	}
 	if req.GetShard() < 2 {
-		s.lanes, s.end = s.lanes[:3], rpc.ToStatus(shardmap.ErrSealed(req.GetShard()))
+		s.lanes, s.end = s.lanes[:3], rpc.ToStatus(model.ErrSealed(req.GetShard()))
 	}
 	return s, nil
 }

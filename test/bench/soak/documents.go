@@ -14,7 +14,6 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/base/model"
-	"writ/base/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
@@ -65,7 +64,7 @@ func writeDocuments(documents, shards int) shardWriter {
 			stored, stateErr := payloadOf(state)
 			reply, replyErr := payloadOf(&count{Value: documentBytes})
 			return &recordv1.Commit{
-				Entity: protoref.Of(ref), Mutations: []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: stored}},
+				Entity: model.RecordRef(ref), Mutations: []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: stored}},
 				Key: &recordv1.Key{
 					CommandType: stored.GetType(), Key: []byte(key), AcceptedAt: now.UnixNano(), ExpiresAt: logTime + int64(window),
 					FingerprintAlgorithm: model.FingerprintAlgorithm, Fingerprint: model.Fingerprints(state),

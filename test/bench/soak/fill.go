@@ -23,7 +23,6 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/base/model"
-	"writ/base/protoref"
 	"writ/persistence"
 	"writ/persistence/replica"
 	accountv1 "writ/proto/writ/account/v1"
@@ -198,7 +197,7 @@ func (o *oldKeys) commit(shard, i int, logTime int64, fingerprint []byte) (*reco
 	data, err := proto.Marshal(balance)
 	state := &recordv1.Payload{Type: string(proto.MessageName(balance)), Data: data}
 	return &recordv1.Commit{
-		Entity: protoref.Of(ref), BaseVersion: version - 1,
+		Entity: model.RecordRef(ref), BaseVersion: version - 1,
 		Mutations: []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: state}},
 		Key: &recordv1.Key{
 			CommandType: string(proto.MessageName(o.deposit)), Key: []byte(o.key(shard, i)),

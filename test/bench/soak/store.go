@@ -21,7 +21,6 @@ import (
 	"writ/actors/entity"
 	"writ/base/format"
 	"writ/base/model"
-	"writ/base/protoref"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
@@ -83,7 +82,7 @@ func (s *shard) value(size int) *recordv1.Payload {
 func (s *shard) command(id string, replyBytes int, changes ...*recordv1.Mutation) *recordv1.Record {
 	s.versions[id]++
 	return &recordv1.Record{Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{
-		Entity: protoref.Of(docRef(id)), BaseVersion: s.versions[id] - 1,
+		Entity: model.RecordRef(docRef(id)), BaseVersion: s.versions[id] - 1,
 		Mutations: append(changes, &recordv1.Mutation{Bucket: recordv1.Bucket_STATE, Value: s.value(20)}),
 		Key: &recordv1.Key{
 			CommandType: "soak.Command", Key: []byte(client.NewKey()), FingerprintAlgorithm: model.FingerprintAlgorithm,

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"writ/base/protoref"
+	"writ/base/model"
 	"writ/persistence"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
@@ -129,7 +129,7 @@ func (c *coverer) split(ctx context.Context, parent Shard, low, high uint32) err
 			continue
 		}
 		uncommitted := slices.DeleteFunc(slices.Clone(parent.Uncommitted), func(u replica.Uncommitted) bool {
-			return !child.Range.Contains(sharding.Hash(protoref.Entity(u.Entity)))
+			return !child.Range.Contains(sharding.Hash(model.RefOf(u.Entity)))
 		})
 		if err := c.add(Shard{Shard: child.Shard, File: child.Path, From: parent.From, Uncommitted: uncommitted, LastCommitted: parent.LastCommitted}); err != nil {
 			return err

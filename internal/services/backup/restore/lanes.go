@@ -7,7 +7,6 @@ import (
 
 	"writ/base/metastate"
 	"writ/base/model"
-	"writ/base/protoref"
 	"writ/internal/services/verify"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -164,7 +163,7 @@ const doubtReason = "POSSIBLY_APPLIED: the destination's recovered data is newer
 // The repair sets the mark to the last acknowledged event. It parks the lane if the destination may have
 // applied the unacknowledged events too.
 func (all stores) settleRemovedMark(end *nodev1.AuditLane, r *Report) (settled bool, err error) {
-	name, hash := nameOf(end), sharding.Hash(protoref.Entity(end.GetSource()))
+	name, hash := nameOf(end), sharding.Hash(model.RefOf(end.GetSource()))
 	source, destination := all.of(name.Source), all.of(name.Destination)
 	through, err := destination.MarksRemovedThrough(sharding.Range{First: hash, Last: hash})
 	lane, laneErr := source.Lane(name.Source, name.Destination)
@@ -193,5 +192,5 @@ func (all stores) settleRemovedMark(end *nodev1.AuditLane, r *Report) (settled b
 }
 
 func nameOf(end *nodev1.AuditLane) persistence.LaneName {
-	return persistence.LaneName{Source: protoref.Entity(end.GetSource()), Destination: protoref.Entity(end.GetDestination())}
+	return persistence.LaneName{Source: model.RefOf(end.GetSource()), Destination: model.RefOf(end.GetDestination())}
 }

@@ -12,7 +12,6 @@ import (
 
 	"writ/base/format/former"
 	"writ/base/model"
-	"writ/base/protoref"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
@@ -21,7 +20,7 @@ import (
 // laneHistory returns the records of a lane from shard 0 to shard 1 that carries an event, is removed at
 // both ends, and does the same again. The given step removes its marks. Record i has the log time i + 1.
 func laneHistory(from, to model.Ref, removeMark recordv1.Purge_Step) (source, destination []*recordv1.Record) {
-	a, b := protoref.Of(from), protoref.Of(to)
+	a, b := model.RecordRef(from), model.RecordRef(to)
 	commit := func(c *recordv1.Commit) *recordv1.Record {
 		return &recordv1.Record{Body: &recordv1.Record_Commit{Commit: c}}
 	}
@@ -103,7 +102,7 @@ func TestForcedRecoveryOfIdleLanes(t *testing.T) {
 			source, destination := laneHistory(ends[0], ends[1], removeMark)
 			source = source[:c.source]
 			if c.later {
-				source = append(source, &recordv1.Record{Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{Entity: protoref.Of(ends[0]), BaseVersion: 1}}})
+				source = append(source, &recordv1.Record{Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{Entity: model.RecordRef(ends[0]), BaseVersion: 1}}})
 			}
 			all := stores{shards: sharding.Unsplit(2), force: true, open: []persistence.Orphan{
 				storeWith(t, 0, source), storeWith(t, 1, destination[:c.destination]),

@@ -12,7 +12,6 @@ import (
 	"writ/actors/apps/journal"
 	"writ/base/format/former"
 	"writ/base/model"
-	"writ/base/protoref"
 	"writ/persistence"
 	journalv1 "writ/proto/writ/journal/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -110,7 +109,7 @@ func commitState(store persistence.Orphan, ref model.Ref, version uint64, state 
 		return err
 	}
 	meta := store.Meta()
-	commit := &recordv1.Commit{Entity: protoref.Of(ref), BaseVersion: version, Mutations: []*recordv1.Mutation{
+	commit := &recordv1.Commit{Entity: model.RecordRef(ref), BaseVersion: version, Mutations: []*recordv1.Mutation{
 		{Bucket: recordv1.Bucket_STATE, Value: &recordv1.Payload{Type: string(proto.MessageName(state)), Data: data}},
 	}}
 	term := max(meta.GetTerm(), 1)

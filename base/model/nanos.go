@@ -1,5 +1,4 @@
-// Package nanos does arithmetic on times in Unix nanoseconds, without overflow.
-package nanos
+package model
 
 import (
 	"math"
@@ -9,8 +8,8 @@ import (
 // Unix nanoseconds overflow in April 2262. The functions here saturate instead, because a time that wrapped
 // around would lie in the past, and a timer that was meant never to fire would fire at once.
 
-// Of converts a time to Unix nanoseconds, and saturates at the limits of int64.
-func Of(at time.Time) int64 {
+// Nanos converts a time to Unix nanoseconds, and saturates at the limits of int64.
+func Nanos(at time.Time) int64 {
 	switch {
 	case at.Before(time.Unix(0, math.MinInt64)):
 		return math.MinInt64
@@ -20,8 +19,8 @@ func Of(at time.Time) int64 {
 	return at.UnixNano()
 }
 
-// Add returns at plus span, and saturates at the largest int64. at must not be negative.
-func Add(at int64, span time.Duration) int64 {
+// AddNanos returns at plus span, and saturates at the largest int64. at must not be negative.
+func AddNanos(at int64, span time.Duration) int64 {
 	if sum := at + int64(span); span < 0 || sum >= at {
 		return sum
 	}
@@ -32,20 +31,20 @@ func Add(at int64, span time.Duration) int64 {
 // keys that expire in the same interval are removed together.
 const WindowSlices = 24
 
-// Expiry returns logTime plus window, rounded up to a multiple of window/WindowSlices.
+// KeyExpiry returns logTime plus window, rounded up to a multiple of window/WindowSlices.
 //
 // The rounding limits the number of key generations, all of which the store must search for each new key. A
 // key generation holds the idempotency keys that expire in the same interval. That interval's length is
 // derived from the window with which the cluster was created, and never changes. Without the rounding, a
 // window that is much longer than that one would spread its keys over thousands of generations.
-func Expiry(logTime int64, window time.Duration) int64 {
-	end, slice := Add(logTime, window), max(1, int64(window)/WindowSlices)
+func KeyExpiry(logTime int64, window time.Duration) int64 {
+	end, slice := AddNanos(logTime, window), max(1, int64(window)/WindowSlices)
 	if over := end % slice; over != 0 {
-		return Add(end, time.Duration(slice-over))
+		return AddNanos(end, time.Duration(slice-over))
 	}
 	return end
 }
 
-// Due converts a time to the due time of a timer. The result is at least 1, because 0 means that a timer has
+// DueNanos converts a time to the due time of a timer. The result is at least 1, because 0 means that a timer has
 // no due time.
-func Due(at time.Time) int64 { return max(1, Of(at)) }
+func DueNanos(at time.Time) int64 { return max(1, Nanos(at)) }
