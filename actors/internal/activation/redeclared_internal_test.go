@@ -93,7 +93,7 @@ func TestADecimalBecomesRequired(t *testing.T) {
 	retry := command(t, "optional string price = 1; optional int64 n = 2;", `price: "0" n: 0`)
 	for text, want := range map[string]bool{"": true, `price: "0"`: true, `price: "1"`: false} {
 		first := command(t, "string price = 1; int64 n = 2;", text)
-		if sameButRedeclared(retry, activation.annotateDeclarations(model.Fingerprints(first), first)) != want {
+		if sameButRedeclared(retry, annotateDeclarations(model.Fingerprints(first), first)) != want {
 			t.Errorf("after %q, same must be %v", text, want)
 		}
 	}
