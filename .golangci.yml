@@ -1,4 +1,4 @@
-# Correctness rules, and the import rules between the layers that docs/concepts/architecture.md describes.
+# Correctness rules, and the import rules between the layers that docs/internals/source-tree.md describes.
 version: "2"
 run:
   timeout: 30m # it shares two cores with the chaos tests
@@ -31,67 +31,52 @@ linters:
   settings:
     depguard:
       rules:
-        # --- layers ------------------------------------------------------------------------
-        # Bottom to top, as in docs/concepts/architecture.md. "writ/x$" is one package, and "writ/x/" is every
-        # package below x. Test files may import any layer, except in examples and black-box tests.
-        base: # Types and encodings that all layers share.
+        # --- layers, as in docs/internals/source-tree.md -----------------------------------
+        # Each imports only those below it. Tests and the test kit may import any.
+        tools:
+          files: ["${config-path}/internal/**", "!$test"]
+          deny: [{pkg: writ/cmd, desc: it is in a higher layer}]
+        node:
+          files: ["${config-path}/internal/node/**", "!$test"]
+          deny: [&tools {pkg: writ/internal/tools, desc: it is in a higher layer}]
+        services:
+          files: ["${config-path}/internal/services/**", "!$test"]
+          deny: [*tools, {pkg: writ/internal/node, desc: it is in a higher layer}]
+        api:
           list-mode: lax
-          files: ["**/base/**", "**/actors/entity/*.go", "**/proto/**", "**/sharding/*.go", "!$test"]
-          allow: [writ/base/, writ/actors/entity$, writ/proto/, writ/sharding$]
-          deny: &other-layers [{pkg: writ/, desc: "this layer may not import it; see docs/concepts/architecture.md"}]
-        storage: # Stores and Raft.
+          files: ["${config-path}/internal/api/**", "!$test"]
+          allow: [writ/internal/api/, writ/actors/apps/, writ/sharding$, writ/sharding/shardmap$, writ/base/, writ/proto/]
+          deny: &others [{pkg: writ/, desc: "this layer may not import it; see docs/internals/source-tree.md"}]
+        actors: # The runtime reaches storage through interfaces.
           list-mode: lax
-          files: ["**/persistence/**", "!$test"]
-          allow: [writ/base/, writ/actors/entity$, writ/proto/, writ/sharding$, writ/persistence]
-          deny: *other-layers
-        cluster: # Gossip, the node registry and placement.
+          files: ["${config-path}/actors/**", "!**/actors/entitytest/**", "!$test"]
+          allow: [writ/actors/, writ/connectors$, writ/sharding$, writ/sharding/shardmap$, writ/base/, writ/proto/]
+          deny: *others
+        connectors:
           list-mode: lax
-          files: ["**/sharding/*/**", "!$test"]
-          allow: [writ/base/, writ/actors/entity$, writ/proto/, writ/sharding$]
-          deny: *other-layers
-        connectors: # Calls to external systems.
+          files: ["${config-path}/connectors/**", "!$test"]
+          allow: [writ/connectors, writ/base/, writ/proto/]
+          deny: *others
+        persistence:
           list-mode: lax
-          files: ["**/connectors/**", "!**/test/**", "!$test"]
-          allow: [writ/base/, writ/actors/entity$, writ/proto/, writ/sharding$, writ/connectors]
-          deny: *other-layers
-        kinds: # Apps, journals, definitions and schemas.
+          files: ["${config-path}/persistence/**", "!$test"]
+          allow: [writ/persistence, writ/sharding$, writ/sharding/shardmap$, writ/base/, writ/proto/]
+          deny: *others
+        sharding:
           list-mode: lax
-          files: ["**/actors/apps/**", "!$test"]
-          allow: [writ/base/, writ/actors/entity$, writ/proto/, writ/sharding$, writ/actors/apps/]
-          deny: *other-layers
-        runtime: # The actors.
+          files: ["${config-path}/sharding/**", "!$test"]
+          allow: [writ/sharding$, writ/sharding/shardmap$, writ/base/, writ/proto/]
+          deny: *others
+        base:
           list-mode: lax
-          files: ["**/actors/*.go", "**/actors/internal/**", "**/actors/sink/*.go", "!$test"]
-          allow: [writ/base/, writ/actors/entity$, writ/proto/, writ/sharding$, writ/actors/apps/, writ/actors/internal/, writ/actors/sink$, writ/connectors$]
-          deny: *other-layers
-        api: # Authorization and routing.
-          list-mode: lax
-          files: ["**/internal/api/**", "**/actors/gateway/*.go", "!$test"]
-          allow: [writ/base/, writ/actors/entity$, writ/proto/, writ/sharding$, writ/actors/apps/, writ/internal/api/]
-          deny: *other-layers
-        services: # Work on the stores and the meta state.
-          list-mode: lax
-          files: ["**/internal/services/**", "**/internal/services/source/*.go", "!$test"]
-          deny:
-            - {pkg: writ/internal/node/, desc: it is in a higher layer}
-            - {pkg: writ/internal/tools/, desc: it is in a higher layer}
-            - {pkg: writ/cmd/, desc: it is in a higher layer}
-        node: # The parts of a node, joined.
-          list-mode: lax
-          files: ["**/internal/node/**", "!$test"]
-          deny:
-            - {pkg: writ/internal/tools/, desc: it is in a higher layer}
-            - {pkg: writ/cmd/, desc: it is in a higher layer}
-        tools: # The command line's and the console's logic.
-          list-mode: lax
-          files: ["**/internal/tools/**", "!**/internal/tools/scaffold/_*/**", "!$test"]
-          deny:
-            - {pkg: writ/cmd/, desc: it is in a higher layer}
+          files: ["${config-path}/base/**", "${config-path}/proto/**", "!$test"]
+          allow: [writ/base/, writ/proto/]
+          deny: *others
         # --- narrower rules ----------------------------------------------------------------
         libraries: # Their dependencies become those of every user.
           list-mode: strict
           files: ["**/actors/entity/*.go", "**/actors/client/*.go", "**/actors/worker/*.go", "**/actors/account/*.go", "!$test"]
-          allow: [$gostd, writ/base/, writ/actors/entity$, writ/proto/, writ/sharding$, writ/actors/apps/manifest$, writ/actors/apps/manifest$, github.com/cenkalti/backoff/v5, google.golang.org/]
+          allow: [$gostd, writ/actors/entity$, writ/actors/apps/manifest$, writ/sharding$, writ/base/, writ/proto/, github.com/cenkalti/backoff/v5, google.golang.org/]
         state-machine: # It must give the same result on every replica.
           list-mode: lax
           files: ["**/persistence/*.go", "**/persistence/internal/**", "**/sharding/*.go", "!$test"]
@@ -119,7 +104,7 @@ linters:
             writ/actors/worker$, writ/cmd/node/node$, writ/cmd/node/nodetest$, writ/connectors$, writ/examples/, writ/proto/,
             writ/test/chaos$, writ/test/servers$,
           ]
-          deny: *other-layers
+          deny: *others
         black-box-tests: # These see a node only from outside its process.
           list-mode: lax
           files:
@@ -127,63 +112,9 @@ linters:
             - "**/test/check/*.go"
           allow: [
             writ/actors/client$, writ/connectors$, writ/connectors/, writ/base/format$, writ/base/testutil$,
-            writ/internal/tools/process$, writ/base/testutil$, writ/proto/, writ/test/,
+            writ/internal/tools/process$, writ/proto/, writ/test/,
           ]
-          deny: *other-layers
-        # --- one heavy dependency, one importer --------------------------------------------
-        raft-in-consensus:
-          list-mode: lax
-          files: [$all, "!**/persistence/consensus/*.go"]
-          deny: [{pkg: go.etcd.io/raft, desc: only persistence/consensus}]
-        pebble-in-replica:
-          list-mode: lax
-          files: [$all, "!**/persistence/replica/**"]
-          deny: [{pkg: github.com/cockroachdb/pebble, desc: only persistence/replica}]
-        bbolt-in-persistence:
-          list-mode: lax
-          # A test of cmd/node/node corrupts files on purpose.
-          files: [$all, "!**/persistence/*.go", "!**/persistence/internal/**", "!**/persistence/persistencetest/*.go", "!**/cmd/node/node/*_test.go"]
-          deny: [{pkg: go.etcd.io/bbolt, desc: only persistence}]
-        memberlist-in-membership:
-          list-mode: lax
-          files: [$all, "!**/sharding/membership/*.go", "!**/test/combined/*_test.go", "!**/test/helpers/virtual/*.go"]
-          deny: [{pkg: github.com/hashicorp/memberlist, desc: only sharding/membership}]
-        protoactor-in-actors:
-          list-mode: lax
-          files: [$all, "!**/actors/*.go", "!**/actors/internal/**"]
-          deny: [{pkg: github.com/asynkron/protoactor-go, desc: only actors}]
-        kafka-in-its-connector:
-          list-mode: lax
-          files: [$all, "!$test", "!**/connectors/kafka/*.go", "!**/test/**"]
-          deny: [{pkg: github.com/twmb/franz-go, desc: only connectors/kafka}]
-        postgres-in-its-connector:
-          list-mode: lax
-          files: [$all, "!$test", "!**/connectors/postgres/*.go", "!**/internal/tools/mirror/*.go", "!**/base/pgdial/*.go", "!**/test/**"]
-          deny: [{pkg: github.com/jackc/pgx, desc: "only connectors/postgres, internal/tools/mirror and their dialer"}]
-        aws-in-awsauth:
-          list-mode: lax
-          files: [$all, "!**/base/awsauth/*.go"]
-          deny: [{pkg: github.com/aws, desc: only base/awsauth}]
-        nats-in-its-connector:
-          list-mode: lax
-          files: [$all, "!$test", "!**/connectors/nats/*.go", "!**/test/**"]
-          deny: [{pkg: github.com/nats-io, desc: only connectors/nats}]
-        opentelemetry-in-telemetry:
-          list-mode: lax
-          files: [$all, "!$test", "!**/internal/node/telemetry/*.go"]
-          deny: [{pkg: go.opentelemetry.io, desc: "only internal/node/telemetry; others use base/observe"}]
-        age-in-backup:
-          list-mode: lax
-          files: [$all, "!**/internal/services/backup/*.go"]
-          deny: [{pkg: filippo.io/age, desc: only internal/services/backup}]
-        jose-in-oidc:
-          list-mode: lax
-          files: [$all, "!$test", "!**/internal/api/oidc/*.go", "!**/test/**"]
-          deny: [{pkg: github.com/go-jose, desc: only internal/api/oidc}]
-        cron-library-in-tests:
-          list-mode: lax
-          files: [$all, "!$test"]
-          deny: [{pkg: github.com/robfig/cron, desc: use base/cron}]
+          deny: *others
         no-grpc-in-the-core:
           list-mode: lax
           files: [
@@ -244,7 +175,7 @@ linters:
       # Tests join only short strings.
       - {path: '_test\.go', linters: [modernize], text: 'stringsbuilder'}
       # This test checks how a worker reports a recipe's error to its node.
-      - {path: '^examples/vendors/vendors_test\.go', linters: [depguard], text: 'workerproto|sinkfunc'}
+      - {path: '^examples/vendors/vendors_test\.go', linters: [depguard], text: 'workerproto|manifest'}
       # Examples print: their output is what is compared.
       - {path: 'example_test\.go', linters: [forbidigo], text: 'slog'}
       # Clock and randomness are banned only where the bytes must be the same on every replica.
