@@ -92,13 +92,13 @@ func (s *Store) Peers(ref model.Ref, limit int) (destinations, sources []model.R
 	return destinations, sources, err
 }
 
-// Fence returns the lowest stamp with which a delivery from the given emitter can begin a new lane, or nil if
-// any stamp is accepted. A stamp is the sender's epoch, term and counter. The fence stops late copies of
+// Fence returns the lowest ordinal with which a delivery from the given emitter can begin a new lane, or nil if
+// any ordinal is accepted. An ordinal is the sender's epoch, term and counter. The fence stops late copies of
 // events whose applied mark has been purged.
 func (s *Store) Fence(source model.Ref) (fence []byte, err error) {
 	err = s.readPurge(func(v *shardfile.View) error {
-		if stamp := v.FenceAt(sharding.Hash(source)); string(stamp) != codec.NoFence {
-			fence = stamp
+		if ordinal := v.FenceAt(sharding.Hash(source)); string(ordinal) != codec.NoFence {
+			fence = ordinal
 		}
 		return nil
 	})

@@ -301,7 +301,7 @@ func (l *leader) purgeStep(p *recordv1.Purge) *recordv1.Record {
 }
 
 // fence has an entity take one event of a source, and removes the mark again.
-func (s *shard) fence(on, source model.Ref, sources sharding.Range, stamp byte) error {
+func (s *shard) fence(on, source model.Ref, sources sharding.Range, ordinal byte) error {
 	s.tb.Helper()
 	r, c := s.commit(on)
 	delete(s.applied, [2]model.Ref{on, source})
@@ -309,7 +309,7 @@ func (s *shard) fence(on, source model.Ref, sources sharding.Range, stamp byte) 
 	s.must(r)
 	return s.try(s.purgeStep(&recordv1.Purge{
 		Step: recordv1.Purge_REMOVE_MARK, Entity: refOf(on), Other: refOf(source), Number: 1,
-		Fence: []byte{stamp}, SourceFirst: sources.First, SourceLast: sources.Last,
+		Fence: []byte{ordinal}, SourceFirst: sources.First, SourceLast: sources.Last,
 	}))[0]
 }
 
@@ -323,15 +323,15 @@ func TestFencesAgainstModel(t *testing.T) {
 		want[ref(fmt.Sprint("source", i))] = nil
 	}
 	for round := range 40 {
-		source, shards, stamp := ref(fmt.Sprint("source", dice.IntN(64))), uint32(3)<<dice.IntN(4), byte(1+round+dice.IntN(30))
+		source, shards, ordinal := ref(fmt.Sprint("source", dice.IntN(64))), uint32(3)<<dice.IntN(4), byte(1+round+dice.IntN(30))
 		sources := sharding.Split(shards)[sharding.Locate(shards, source)]
-		noError(t, s.fence(ref("a"), source, sources, stamp))
+		noError(t, s.fence(ref("a"), source, sources, ordinal))
 		if round%10 == 0 {
 			flush(t, s.Store)
 		}
 		for other, fence := range want {
-			if sources.Contains(sharding.Hash(other)) && bytes.Compare(fence, []byte{stamp}) < 0 {
-				want[other] = []byte{stamp}
+			if sources.Contains(sharding.Hash(other)) && bytes.Compare(fence, []byte{ordinal}) < 0 {
+				want[other] = []byte{ordinal}
 			}
 			if got, err := s.Fence(other); err != nil || !bytes.Equal(got, want[other]) {
 				t.Fatalf("seed %d, round %d: fence for %v is %v (%v), want %v", seed, round, other, got, err, want[other])

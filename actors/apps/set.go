@@ -95,12 +95,12 @@ func (b Builder) Build(versions ...*Version) (*model.Registry, error) {
 			}
 		}
 		// Several apps may define the same message type, but gRPC reflection needs a single
-		// definition. Use the definition that [manifest.App.Claim] ranks highest.
+		// definition. Use the definition that [manifest.App.Rank] ranks highest.
 		for name, t := range v.Messages {
 			if d, err := protoregistry.GlobalFiles.FindDescriptorByName(name); err == nil && linked[d.ParentFile().Path()] {
 				continue
 			}
-			if owner := owners[name]; owner == nil || v.Claim(name) > owner.Claim(name) {
+			if owner := owners[name]; owner == nil || v.Rank(name) > owner.Rank(name) {
 				messages[name], owners[name] = t, v
 			}
 		}

@@ -24,7 +24,7 @@ const (
 	// A receiver counts as down after maxFailures consecutive failures, unless it has answered within aliveFor.
 	maxFailures = 32
 	aliveFor    = 5 * time.Second
-	// A receiver that is down gets one call per probeEvery. Of those, each class of first attempts can claim one per
+	// A receiver that is down gets one call per probeEvery. Of those, each class of first attempts can take one per
 	// firstProbeEvery.
 	probeEvery      = 100 * time.Millisecond
 	firstProbeEvery = 250 * time.Millisecond

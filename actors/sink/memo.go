@@ -7,8 +7,8 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// stamp travels with an attempt. It has what the ledger forgets when the call is repeated or ends.
-type stamp struct {
+// memo travels with an attempt. It has what the ledger forgets when the call is repeated or ends.
+type memo struct {
 	cluster         string
 	epoch, position uint64 // of the event
 	began           int64
@@ -18,27 +18,27 @@ type stamp struct {
 	key     string
 }
 
-const stampLayout = "%s %d %d %d %d %t %q"
+const memoLayout = "%s %d %d %d %d %t %q"
 
-// stamp returns the stamp of the call's latest attempt.
-func (c *pendingCall) stamp() stamp {
+// memo returns the memo of the call's latest attempt.
+func (c *pendingCall) memo() memo {
 	row, call := c.Rows[0], c.call
-	return stamp{c.state.GetClusterId(), row.GetEpoch(), row.GetLaneSequence(), call.GetLastAt(), call.GetFirstAt(), !call.GetInDoubt(), call.GetEventId()}
+	return memo{c.state.GetClusterId(), row.GetEpoch(), row.GetLaneSequence(), call.GetLastAt(), call.GetFirstAt(), !call.GetInDoubt(), call.GetEventId()}
 }
 
-func (s stamp) String() string {
-	return fmt.Sprintf(stampLayout, s.cluster, s.epoch, s.position, s.began, s.firstAt, s.alone, s.key)
+func (s memo) String() string {
+	return fmt.Sprintf(memoLayout, s.cluster, s.epoch, s.position, s.began, s.firstAt, s.alone, s.key)
 }
 
-// stampOf returns as much of an orphan's stamp as it has.
-func stampOf(o workerproto.Orphan) stamp {
-	s := stamp{alone: o.Attempt == 1}
-	_, _ = fmt.Sscanf(o.Stamp, stampLayout, &s.cluster, &s.epoch, &s.position, &s.began, &s.firstAt, &s.alone, &s.key)
+// memoOf returns as much of an orphan's memo as it has.
+func memoOf(o workerproto.Orphan) memo {
+	s := memo{alone: o.Attempt == 1}
+	_, _ = fmt.Sscanf(o.Memo, memoLayout, &s.cluster, &s.epoch, &s.position, &s.began, &s.firstAt, &s.alone, &s.key)
 	return s
 }
 
 // precedesVerdict reports whether an operator has had the call repeated since the attempt began.
-func (s stamp) precedesVerdict(call *sinkv1.Call) bool {
+func (s memo) precedesVerdict(call *sinkv1.Call) bool {
 	if s.firstAt == 0 { // only the clocks can tell
 		return call.GetRepeated() && (call.GetFirstAt() == 0 || s.began < call.GetFirstAt())
 	}

@@ -84,7 +84,7 @@ func treat(state workerproto.OrphanState, call standing) treatment {
 
 // standingOf compares an orphan with its call, which may be nil. A verdict counts before the call's lane has acted on it.
 func standingOf(o workerproto.Orphan, call *sinkv1.Call, ended bool) standing {
-	at := stampOf(o)
+	at := memoOf(o)
 	latest := o.Attempt == call.GetAttempts() && at.began == call.GetLastAt()
 	switch closed := ended || hasVerdict(call); {
 	case call == nil:
@@ -193,7 +193,7 @@ func (s *Set) reviewOrphans(ctx context.Context) {
 
 // review treats an orphan, if this node has its call's ledger.
 func (s *Set) review(ctx context.Context, o workerproto.Orphan) {
-	at := stampOf(o)
+	at := memoOf(o)
 	name := AttemptName{
 		Source: model.Ref{Tenant: o.Tenant, Kind: o.Source.Kind, ID: o.Source.ID}, Destination: model.Ref{Tenant: o.Tenant, Kind: o.Sink, ID: o.ID},
 		Position: at.position,

@@ -53,11 +53,11 @@ func TestEachStandingOfAnOrphan(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, text := range []string{`c 0 1 10 10 true "a key"`, "c 0 1 10"} { // the second lacks the time of the first attempt
-			at := standingOf(workerproto.Orphan{Attempt: 1, Stamp: text}, call, c.ended)
+			at := standingOf(workerproto.Orphan{Attempt: 1, Memo: text}, call, c.ended)
 			covered[at] = true
 			for i, state := range states {
 				if got := treat(state, at); got != c.want[i] {
-					t.Errorf("a %s orphan with the stamp %s of {%s} gets %b, want %b", state, text, c.call, got, c.want[i])
+					t.Errorf("a %s orphan with the memo %s of {%s} gets %b, want %b", state, text, c.call, got, c.want[i])
 				}
 			}
 		}
@@ -68,7 +68,7 @@ func TestEachStandingOfAnOrphan(t *testing.T) {
 }
 
 func TestAClockStepHidesNoDoublePayment(t *testing.T) {
-	o := workerproto.Orphan{Attempt: 1, Stamp: stamp{cluster: "c", began: 10, firstAt: 10}.String()}
+	o := workerproto.Orphan{Attempt: 1, Memo: memo{cluster: "c", began: 10, firstAt: 10}.String()}
 	call := &sinkv1.Call{State: sinkv1.Call_TAKEN, Attempts: 2, FirstAt: 5, LastAt: 5, Repeated: true}
 	if got := standingOf(o, call, true); got != denied {
 		t.Errorf("the standing is %d", got)
@@ -102,7 +102,7 @@ func TestASuccessWithoutARecordIsLogged(t *testing.T) {
 			},
 		})
 		for range 2 {
-			s.review(t.Context(), workerproto.Orphan{State: c.state, Stamp: stamp{cluster: c.cluster, key: "order 7"}.String()})
+			s.review(t.Context(), workerproto.Orphan{State: c.state, Memo: memo{cluster: c.cluster, key: "order 7"}.String()})
 		}
 		if wakes != c.wakes || strings.Count(log.String(), `key="order 7"`) != c.lines || len(s.Problems()) > 0 {
 			t.Errorf("%+v: the lane was woken %d times, and the log is %s", c, wakes, &log)
@@ -126,12 +126,12 @@ func TestOrdinaryCallsEvictNoSettledOne(t *testing.T) {
 	}
 }
 
-func FuzzStamp(f *testing.F) {
+func FuzzMemo(f *testing.F) {
 	f.Add("a \"key\"\n\xff", int64(-1))
 	f.Fuzz(func(t *testing.T, key string, at int64) {
-		stampOf(workerproto.Orphan{Stamp: key})
-		want := stamp{"c", 1, 2, at, at, true, key}
-		if got := stampOf(workerproto.Orphan{Stamp: want.String()}); got != want {
+		memoOf(workerproto.Orphan{Memo: key})
+		want := memo{"c", 1, 2, at, at, true, key}
+		if got := memoOf(workerproto.Orphan{Memo: want.String()}); got != want {
 			t.Errorf("got %v, want %v", got, want)
 		}
 	})

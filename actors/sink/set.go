@@ -155,8 +155,8 @@ func (s *Set) open(name string, state *nodev1.MetaState, previous *sink) *sink {
 	k.definition, k.out, k.broken = s.connect(s.Declarations().Complete(name, k.stored.GetJson()))
 	if k.broken == nil {
 		k.keepFormerDefaults()
-		if stamper, ok := k.out.(interface{ UseEventTimes() }); ok && k.stored.GetCreatedFormat() < format.SendingTimes {
-			stamper.UseEventTimes()
+		if timed, ok := k.out.(interface{ UseEventTimes() }); ok && k.stored.GetCreatedFormat() < format.SendingTimes {
+			timed.UseEventTimes()
 		}
 		if sender, ok := k.out.(connectors.CredentialSender); ok && k.stored.GetRefusesExposure() {
 			sender.RefuseExposure()

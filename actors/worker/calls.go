@@ -45,8 +45,8 @@ type call struct {
 
 	owner owner // zero for an orphan
 	fence uint64
-	// claiming is set until a new owner has been told that the call is here, which must precede its result.
-	claiming bool
+	// granting is set until a new owner has been told that the call is here, which must precede its result.
+	granting bool
 	told     bool
 	idle     time.Time // since when an orphan has waited with its function, or with its result
 	result   *workerproto.Result
@@ -109,7 +109,7 @@ func (cs *calls) end(c *call, result workerproto.Result, reply []byte) {
 func (cs *calls) offer(c *call, fetched bool) *workerproto.Frame {
 	number := c.owner.number
 	switch {
-	case c.result == nil || c.claiming:
+	case c.result == nil || c.granting:
 		return nil
 	case c.owner.link == nil:
 		cs.keepOrForget(c)
@@ -156,7 +156,7 @@ func (cs *calls) forget(c *call) {
 func (cs *calls) setOwner(c *call, o owner) {
 	delete(cs.byOwner, c.owner)
 	c.owner = o
-	c.claiming = false
+	c.granting = false
 	if o.link != nil {
 		cs.byOwner[o] = c
 	}
@@ -173,9 +173,9 @@ func (cs *calls) orphan(c *call) {
 	}
 }
 
-// claim gives a call to a node, unless a later leader has claimed it. An equal fence is that of an owner that has reconnected.
+// bid gives a call to a node, unless a later leader has won it. An equal fence is that of an owner that has reconnected.
 // A duplicate connection gets none, because it is about to close.
-func (cs *calls) claim(l *link, f *workerproto.Frame) {
+func (cs *calls) bid(l *link, f *workerproto.Frame) {
 	o := owner{l, f.Number}
 	cs.mu.Lock()
 	c := cs.byTicket[f.Ticket]
@@ -189,22 +189,22 @@ func (cs *calls) claim(l *link, f *workerproto.Frame) {
 	}
 	cs.setOwner(c, o)
 	c.fence = f.Fence
-	c.claiming = true
+	c.granting = true
 	cs.mu.Unlock()
 
 	held := &workerproto.Held{Timeout: max(0, time.Until(c.timesOut).Microseconds()), InDoubt: c.InDoubt}
-	l.post(&workerproto.Frame{Type: workerproto.Claimed, Number: f.Number, Held: held})
+	l.post(&workerproto.Frame{Type: workerproto.Granted, Number: f.Number, Held: held})
 	var frame *workerproto.Frame
 	cs.mu.Lock()
 	if c.owner == o {
-		c.claiming = false
+		c.granting = false
 		frame = cs.offer(c, false)
 	}
 	cs.mu.Unlock()
 	l.post(frame)
 }
 
-// deny remembers a ticket that was claimed in vain. The caller holds mu.
+// deny remembers a ticket that a node has bid for in vain. The caller holds mu.
 func (cs *calls) deny(ticket string) {
 	if ticket == "" || cs.isDenied[ticket] {
 		return
@@ -326,7 +326,7 @@ func (cs *calls) status(l *link, withOrphans bool) *workerproto.Status {
 	}
 	slices.SortFunc(orphans, func(a, b *call) int { return b.idle.Compare(a.idle) })
 	for _, c := range orphans[:min(len(orphans), workerproto.MaxReportedOrphans)] {
-		s.Orphans = append(s.Orphans, workerproto.Orphan{Lane: c.Lane(), Ticket: c.Ticket, Stamp: c.Stamp, Attempt: uint32(c.Attempt), State: c.state()})
+		s.Orphans = append(s.Orphans, workerproto.Orphan{Lane: c.Lane(), Ticket: c.Ticket, Memo: c.Memo, Attempt: uint32(c.Attempt), State: c.state()})
 	}
 	return s
 }

@@ -310,8 +310,8 @@ func (l *link) run(ctx context.Context) error {
 			err = l.answer(f)
 		case workerproto.Call:
 			l.startCall(ctx, f)
-		case workerproto.Claim:
-			l.worker.calls.claim(l, f)
+		case workerproto.Bid:
+			l.worker.calls.bid(l, f)
 		case workerproto.Unwanted, workerproto.Fetch, workerproto.Release:
 			l.obey(f)
 		case workerproto.Dismiss:
@@ -319,7 +319,7 @@ func (l *link) run(ctx context.Context) error {
 		case workerproto.Confirm: // it only carries Done
 		case workerproto.Bye:
 			err = errors.New(f.Reason)
-		case workerproto.Pong, workerproto.Started, workerproto.Results, workerproto.Return, workerproto.Claimed, workerproto.Ready,
+		case workerproto.Pong, workerproto.Started, workerproto.Results, workerproto.Return, workerproto.Granted, workerproto.Ready,
 			workerproto.Gone, workerproto.Room, workerproto.Renew, workerproto.Leave: // only workers send these
 		}
 	}

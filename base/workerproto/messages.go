@@ -38,8 +38,8 @@ const (
 	Call     FrameType = "call"
 	Return   FrameType = "return"
 	Unwanted FrameType = "unwanted"
-	Claim    FrameType = "claim"
-	Claimed  FrameType = "claimed"
+	Bid      FrameType = "claim" // a node asks for a call that another has sent
+	Granted  FrameType = "claimed"
 	Release  FrameType = "release"
 	Gone     FrameType = "gone"
 	Ready    FrameType = "ready"
@@ -99,7 +99,7 @@ type Header struct {
 	Places []Places `json:"places,omitempty"`
 	// Forget belongs to Dismiss. It says that not even the orphan's success is needed.
 	Forget bool `json:"forget,omitempty"`
-	// Ticket and Fence belong to Claim, Held to Claimed, and Size to Ready.
+	// Ticket and Fence belong to Bid, Held to Granted, and Size to Ready.
 	Ticket string `json:"ticket,omitempty"`
 	Fence  uint64 `json:"fence,omitempty"`
 	Held   *Held  `json:"held,omitempty"`
@@ -125,8 +125,8 @@ type FunctionCall struct {
 	Ticket      string  `json:"ticket,omitempty"`
 	// KeyWindow is the sink's "key_window" in microseconds, or 0 if it repeats no call.
 	KeyWindow int64 `json:"key_window,omitempty"`
-	// Stamp is a text that the worker repeats when it lists the call as an [Orphan].
-	Stamp string `json:"stamp,omitempty"`
+	// Memo is a text that the worker repeats when it lists the call as an [Orphan].
+	Memo string `json:"stamp,omitempty"`
 }
 
 // Function returns the function that the call is for.

@@ -2,7 +2,7 @@ package workerproto
 
 import "time"
 
-// A call with a ticket outlives its connection. The node that has sent or claimed it last is its owner. A call without
+// A call with a ticket outlives its connection. The node that has sent or won it last is its owner. A call without
 // an owner is an orphan.
 const (
 	// OrphanTime is how long an orphan's function runs before it is told that it is unwanted.
@@ -17,14 +17,14 @@ const (
 	LargeReply = 16 << 10
 	// MaxReportedOrphans limits Status.Orphans.
 	MaxReportedOrphans = 1024
-	// MaxDenied limits the tickets that a worker remembers because it has answered their claims with Gone. It refuses a
+	// MaxDenied limits the tickets that a worker remembers because it has answered their bids with Gone. It refuses a
 	// call that arrives with such a ticket, which a takeover has overtaken on another connection.
 	MaxDenied = 8192
 	// StopTime is how long a stopping worker tries to deliver its results while it has no node.
 	StopTime = 40 * time.Second
 )
 
-// Held describes a call to the node that has claimed it.
+// Held describes a call to the node that has won it.
 type Held struct {
 	// Timeout is what is left of the call's timeout, in microseconds.
 	Timeout int64 `json:"timeout"`
@@ -56,7 +56,7 @@ type Lane struct {
 type Orphan struct {
 	Lane
 	Ticket  string      `json:"ticket,omitempty"`
-	Stamp   string      `json:"stamp,omitempty"`
+	Memo    string      `json:"stamp,omitempty"`
 	Attempt uint32      `json:"attempt,omitempty"`
 	State   OrphanState `json:"state,omitempty"`
 }

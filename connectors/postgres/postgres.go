@@ -126,7 +126,7 @@ func (w *writer) transact(ctx context.Context, conn *pgconn.PgConn, events []con
 		return []connectors.Result{events[0].Replaced()}
 	}
 	results := connectors.OneByOne(ctx, events, func(e *connectors.Event) connectors.Result {
-		fresh, err := w.claim(ctx, conn, e)
+		fresh, err := w.recordEvent(ctx, conn, e)
 		if err != nil {
 			return connectors.Trouble.Because("table %s: %v", w.Table, err)
 		}
@@ -178,7 +178,7 @@ func (w *writer) ensureTable(ctx context.Context, conn *pgconn.PgConn) error {
 	return conn.Exec(ctx, "select pg_advisory_xact_lock(hashtext('writ'));"+w.create).Close()
 }
 
-func (w *writer) claim(ctx context.Context, conn *pgconn.PgConn, e *connectors.Event) (fresh bool, err error) {
+func (w *writer) recordEvent(ctx context.Context, conn *pgconn.PgConn, e *connectors.Event) (fresh bool, err error) {
 	tag, err := conn.ExecParams(ctx, w.mark, markOf(e), nil, nil, nil).Close()
 	return tag.RowsAffected() == 1, err
 }

@@ -49,7 +49,7 @@ func signedContent(id, timestamp string, body []byte) []byte {
 	return append([]byte(id+"."+timestamp+"."), body...)
 }
 
-func (k key) verifyV1a(c claim, body []byte) bool {
+func (k key) verifyV1a(c proof, body []byte) bool {
 	content, tried := signedContent(c.id, c.timestamp, body), 0
 	for _, text := range c.signatures {
 		text, ok := strings.CutPrefix(text, v1a)

@@ -21,10 +21,10 @@ func (v *Verifier) Sign(id string, body []byte, now time.Time) (http.Header, err
 	switch {
 	case v.Signature == "stripe":
 		h.Set("Stripe-Signature", "t="+timestamp)
-		h.Set("Stripe-Signature", "t="+timestamp+","+stripeClaim(h, body).sign(k.shared))
+		h.Set("Stripe-Signature", "t="+timestamp+","+stripeProof(h, body).sign(k.shared))
 		return h, nil
 	case v.Header != "":
-		h.Set(v.Header, hex.EncodeToString([]byte(v.plainClaim(h, body).sign(k.shared))))
+		h.Set(v.Header, hex.EncodeToString([]byte(v.plainProof(h, body).sign(k.shared))))
 		if v.IDHeader != "" {
 			h.Set(v.IDHeader, id)
 		}

@@ -110,11 +110,11 @@ func (v *Verifier) Verify(h http.Header, body []byte, now time.Time) (id string,
 	if err != nil {
 		return "", err
 	}
-	read := standardClaim
+	read := standardProof
 	if v.Signature == "stripe" {
-		read = stripeClaim
+		read = stripeProof
 	} else if v.Header != "" {
-		read = v.plainClaim
+		read = v.plainProof
 	}
 	c := read(h, body)
 	seconds, err := strconv.ParseInt(c.timestamp, 10, 64)
@@ -130,7 +130,7 @@ func (v *Verifier) Verify(h http.Header, body []byte, now time.Time) (id string,
 	return "", fmt.Errorf("%w: the secrets differ, or the body was changed on its way", ErrUnsigned)
 }
 
-func (k key) accepts(c claim, body []byte) bool {
+func (k key) accepts(c proof, body []byte) bool {
 	if k.public != nil {
 		return k.verifyV1a(c, body)
 	}
@@ -138,26 +138,26 @@ func (k key) accepts(c claim, body []byte) bool {
 	return slices.ContainsFunc(c.signatures, func(s string) bool { return hmac.Equal([]byte(s), want) })
 }
 
-// claim holds the id, timestamp and signatures that a webhook request presents, before they are verified.
-type claim struct {
+// proof holds the id, timestamp and signatures that a webhook request presents, before they are verified.
+type proof struct {
 	id, timestamp, needs string
 	signatures           []string
 	sign                 func(key []byte) string
 }
 
-func standardClaim(h http.Header, body []byte) claim {
+func standardProof(h http.Header, body []byte) proof {
 	get := func(name string) string { return cmp.Or(h.Get("webhook-"+name), h.Get("svix-"+name)) } // Svix senders use the prefix "svix-"
 	id, timestamp := get("id"), get("timestamp")
-	return claim{
+	return proof{
 		id, timestamp, "the headers webhook-id, webhook-timestamp and webhook-signature", strings.Fields(get("signature")),
 		func(key []byte) string { return Sign(key, id, timestamp, body) },
 	}
 }
 
-func stripeClaim(h http.Header, body []byte) claim {
+func stripeProof(h http.Header, body []byte) proof {
 	var event struct{ ID string }
 	_ = json.Unmarshal(body, &event) // invalid JSON leaves the id empty
-	c := claim{id: event.ID, needs: `the header Stripe-Signature, and an "id" in the body`, signatures: strings.Split(h.Get("Stripe-Signature"), ",")}
+	c := proof{id: event.ID, needs: `the header Stripe-Signature, and an "id" in the body`, signatures: strings.Split(h.Get("Stripe-Signature"), ",")}
 	for _, part := range c.signatures {
 		if t, ok := strings.CutPrefix(part, "t="); ok {
 			c.timestamp = t
@@ -172,10 +172,10 @@ func stripeClaim(h http.Header, body []byte) claim {
 	return c
 }
 
-// plainClaim extracts the id and signature of a request whose sender signs only the body. The signature is an
+// plainProof extracts the id and signature of a request whose sender signs only the body. The signature is an
 // HMAC in hex or base64, and may have the algorithm as a prefix, such as "sha256=".
-func (v *Verifier) plainClaim(h http.Header, body []byte) claim {
-	c := claim{id: h.Get(v.IDHeader), needs: "the headers " + v.Header + " and " + v.IDHeader}
+func (v *Verifier) plainProof(h http.Header, body []byte) proof {
+	c := proof{id: h.Get(v.IDHeader), needs: "the headers " + v.Header + " and " + v.IDHeader}
 	if v.IDHeader == "" {
 		c.id, c.needs = fmt.Sprintf("%.16x", sha256.Sum256(body)), "the header "+v.Header
 	}

@@ -54,7 +54,7 @@ func testConfigurationThatCannotBeReadIsDamage(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
-	s := r.copies
+	s := r.snapshotFiles
 	_, _, err := s.open(t.Context())
 	want("sent", err)
 

@@ -18,7 +18,7 @@ func (r *Replica) Copy(ctx context.Context) (BackupCopy, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(r.ctx, cancel)()
-	header, sent, err := r.copies.open(ctx)
+	header, sent, err := r.snapshotFiles.open(ctx)
 	if err != nil {
 		return BackupCopy{}, err
 	}

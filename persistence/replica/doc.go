@@ -22,7 +22,7 @@
 //   - apply.go: one goroutine per group applies committed entries and answers their proposers.
 //   - trim.go truncates the log, but keeps what backups and followers that are catching up
 //     still need. A follower that is behind the start of the log gets a copy of the shard
-//     file (copies.go, snapshot.go), at a rate that spares the commits (snapshotpace.go).
+//     file (snapshotfiles.go, snapshot.go), at a rate that spares the commits (snapshotpace.go).
 //   - lag.go and measurements.go measure how far replicas are behind, and how fast the node is.
 //
 // # Splits

@@ -113,10 +113,10 @@ func TestSnapshotOutlivesItsLeader(t *testing.T) {
 		link.release()
 		c.wantEverywhere(0, "late199", "x")
 		c.wantEqualHashes(0, "after")
-		b.copies.mu.Lock()
-		defer b.copies.mu.Unlock()
-		if n := log.count("snapshot installed"); n != 2 || b.copies.latest != nil {
-			t.Errorf("b and c have installed %d snapshots, and the new leader's copy is %v", n, b.copies.latest)
+		b.snapshotFiles.mu.Lock()
+		defer b.snapshotFiles.mu.Unlock()
+		if n := log.count("snapshot installed"); n != 2 || b.snapshotFiles.latest != nil {
+			t.Errorf("b and c have installed %d snapshots, and the new leader's copy is %v", n, b.snapshotFiles.latest)
 		}
 	})
 }

@@ -120,7 +120,7 @@ func testCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 	c := startCluster(t, 1, fewTrailingLogs)
 	c.write(0, "e", 0, "x")
 	r := c.host("a").Replica(0)
-	s := r.copies
+	s := r.snapshotFiles
 	meta, first, err := s.open(t.Context())
 	noError(t, err)
 	more := func(name string) {
@@ -313,7 +313,7 @@ func testCrashBeforeASecondSnapshotIsSwappedIn(t *testing.T) {
 }
 
 // age makes the latest copy too old, unless a slow machine has let it be swept already.
-func (c *copies) age() {
+func (c *snapshotFiles) age() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.latest != nil {

@@ -62,7 +62,7 @@ func (r *Replica) open() error {
 	})
 	r.spawn(func() {
 		for syncutil.Sleep(r.ctx, spread(copyLife/4)) {
-			r.copies.sweep()
+			r.snapshotFiles.sweep()
 		}
 	})
 	return nil

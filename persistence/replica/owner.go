@@ -28,7 +28,7 @@ const (
 // That function also converts a log that an older version of Writ wrote with replication protocol 1, because
 // only the record of the owner has to change. The stored entries, votes and snapshots keep their meaning, so
 // for Raft the upgrade is only a restart of all nodes.
-func (h *Host) checkOwner(log *raftlog.Store, dir string) (claim func(), err error) {
+func (h *Host) checkOwner(log *raftlog.Store, dir string) (takeOwnership func(), err error) {
 	self := fmt.Sprintf("node %s, incarnation %s, of cluster %s", h.config.Node, h.config.Incarnation, h.config.ClusterID)
 	l := log.NodeValues()
 	write := func() { l.Put(stableOwner, []byte(self+takenOver)) }

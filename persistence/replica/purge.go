@@ -122,7 +122,7 @@ func (h *Host) trimForPurge(ctx context.Context, waits []*nodev1.LogWait) (left 
 		w := &nodev1.LogWait{Shard: r.Shard(), Index: before.GetIndex(), Reason: fmt.Sprintf("a replica that is %s", state)}
 		r.ifServing(func(r *Replica) {
 			if w.GetIndex() == 0 {
-				r.copies.purge(ctx)
+				r.snapshotFiles.purge(ctx)
 				w.Index = r.applied.Load()
 			}
 			w.Reason = r.purgeObstacle(w.GetIndex())
@@ -167,7 +167,7 @@ func (r *Replica) purgeObstacle(index uint64) string {
 // purge discards the latest cached copy of the shard file. Followers receive such copies as snapshots, so the
 // log retains the entries that follow a copy. Unless a copy is still being read, purge allows those
 // entries to be trimmed. At worst, a follower that has just received a copy will need another one.
-func (c *copies) purge(ctx context.Context) {
+func (c *snapshotFiles) purge(ctx context.Context) {
 	select {
 	case c.making <- struct{}{}:
 		defer func() { <-c.making }()

@@ -64,7 +64,7 @@ func (r *Replica) floor() uint64 {
 }
 
 func (r *Replica) snapshot() (transport.SnapshotHeader, io.ReadCloser, error) {
-	return r.copies.open(r.ctx)
+	return r.snapshotFiles.open(r.ctx)
 }
 
 func (r *Replica) size() int64 { return r.FileBytes() }

@@ -74,9 +74,9 @@ func testFollowerOnASlowLinkNeedsOneSnapshot(t *testing.T) {
 		return err == nil && rec != nil
 	})
 	eventually(t, "the end of the transfer", func() bool {
-		leader.copies.mu.Lock()
-		defer leader.copies.mu.Unlock()
-		return leader.copies.latest == nil || leader.copies.latest.readers == 0
+		leader.snapshotFiles.mu.Lock()
+		defer leader.snapshotFiles.mu.Unlock()
+		return leader.snapshotFiles.latest == nil || leader.snapshotFiles.latest.readers == 0
 	})
 
 	leader.log.DropReleasedPins() // as if pinAfter had passed
@@ -146,14 +146,14 @@ func testFollowerWithoutSpaceCostsOneCopy(t *testing.T) {
 	full.Store(true)
 	addLearner(t, c, leader)
 	eventually(t, "a refusal", func() bool { return refusals.Load() > 0 })
-	leader.copies.mu.Lock()
-	first, seen := leader.copies.latest, refusals.Load()
+	leader.snapshotFiles.mu.Lock()
+	first, seen := leader.snapshotFiles.latest, refusals.Load()
 	first.made = time.Now().Add(-copyLife) // too old to be sent again
-	leader.copies.mu.Unlock()
+	leader.snapshotFiles.mu.Unlock()
 	eventually(t, "two more refusals", func() bool { return refusals.Load() >= seen+2 })
-	leader.copies.mu.Lock()
-	again := leader.copies.latest != nil && leader.copies.latest != first
-	leader.copies.mu.Unlock()
+	leader.snapshotFiles.mu.Lock()
+	again := leader.snapshotFiles.latest != nil && leader.snapshotFiles.latest != first
+	leader.snapshotFiles.mu.Unlock()
 	if again {
 		t.Error("the file was copied again for a follower that has no space for it")
 	}

@@ -34,9 +34,9 @@ const (
 	backupPin = 10 * time.Minute
 )
 
-// copies provides temporary copies of one shard file, to be sent to followers. Sending the shard file
+// snapshotFiles provides temporary copies of one shard file, to be sent to followers. Sending the shard file
 // directly would need a long read transaction, which would block the file's writer and make the file grow.
-type copies struct {
+type snapshotFiles struct {
 	replica *Replica
 	dir     string
 
@@ -61,7 +61,7 @@ type fileCopy struct {
 // open opens a copy of the shard file, to be sent to a follower. It reuses the latest copy if that is recent
 // enough, and otherwise makes a new one that is as current as possible.
 // The log keeps the entries that follow the copy until it is closed, however long that takes.
-func (c *copies) open(ctx context.Context) (transport.SnapshotHeader, *sentFile, error) {
+func (c *snapshotFiles) open(ctx context.Context) (transport.SnapshotHeader, *sentFile, error) {
 	select {
 	case c.making <- struct{}{}:
 		defer func() { <-c.making }()
@@ -82,13 +82,13 @@ func (c *copies) open(ctx context.Context) (transport.SnapshotHeader, *sentFile,
 	}
 	return copied.header, &sentFile{
 		R: system.NewUncachedReader(file, copied.header.Size), N: copied.header.Size,
-		file: file, copies: c, copied: copied, unpin: c.replica.log.Pin(copied.header.Index),
+		file: file, snapshotFiles: c, copied: copied, unpin: c.replica.log.Pin(copied.header.Index),
 	}, nil
 }
 
 // recent returns the latest copy, and increments its reader count. It returns nil if there is no copy, if the
 // copy is older than copyLife, or if the log has been trimmed beyond the copy's index.
-func (c *copies) recent() *fileCopy {
+func (c *snapshotFiles) recent() *fileCopy {
 	first, _ := c.replica.log.Bounds()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -100,7 +100,7 @@ func (c *copies) recent() *fileCopy {
 }
 
 // make copies the shard file, stores the copy in c.latest, and returns it with a reader count of 1.
-func (c *copies) make(ctx context.Context) (*fileCopy, error) {
+func (c *snapshotFiles) make(ctx context.Context) (*fileCopy, error) {
 	if c.isClosed() {
 		return nil, ErrClosed
 	}
@@ -141,7 +141,7 @@ func (c *copies) make(ctx context.Context) (*fileCopy, error) {
 	return copied, nil
 }
 
-func (c *copies) isClosed() bool {
+func (c *snapshotFiles) isClosed() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.closed
@@ -149,13 +149,13 @@ func (c *copies) isClosed() bool {
 
 // reserve reserves disk space for a copy of the shard file. It reserves the file's size, because a copy is
 // never larger.
-func (c *copies) reserve() (*reservation, error) {
+func (c *snapshotFiles) reserve() (*reservation, error) {
 	return c.replica.host.diskSpace.reserve(c.replica.FileBytes())
 }
 
 // copyFile copies the shard file. It waits until no other shard of the node is being copied, because several
 // copies together would take the disk bandwidth that commands need.
-func (c *copies) copyFile(ctx context.Context) (path string, header *recordv1.ShardMeta, took time.Duration, err error) {
+func (c *snapshotFiles) copyFile(ctx context.Context) (path string, header *recordv1.ShardMeta, took time.Duration, err error) {
 	slot := c.replica.host.copySlot
 	select {
 	case slot <- struct{}{}:
@@ -184,7 +184,7 @@ func (c *copies) copyFile(ctx context.Context) (path string, header *recordv1.Sh
 }
 
 // release removes a reader from a copy, and makes the copy obsolete if asked to.
-func (c *copies) release(copied *fileCopy, obsolete bool) {
+func (c *snapshotFiles) release(copied *fileCopy, obsolete bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	copied.readers--
@@ -197,7 +197,7 @@ func (c *copies) release(copied *fileCopy, obsolete bool) {
 }
 
 // sweep deletes the latest copy of the shard file if it is older than copyLife and has no readers.
-func (c *copies) sweep() {
+func (c *snapshotFiles) sweep() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.latest != nil && c.latest.readers == 0 && time.Since(c.latest.made) > copyLife {
@@ -208,7 +208,7 @@ func (c *copies) sweep() {
 
 // close discards the latest copy of the shard file. It also prevents new copies from being made, because
 // nothing would delete them.
-func (c *copies) close() {
+func (c *snapshotFiles) close() {
 	c.mu.Lock()
 	c.closed = true
 	c.mu.Unlock()
@@ -216,21 +216,21 @@ func (c *copies) close() {
 }
 
 // discard deletes the latest copy, or lets its last reader delete it.
-func (c *copies) discard() {
+func (c *snapshotFiles) discard() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.replaceLatest(nil)
 }
 
 // replaceLatest makes the latest copy obsolete. The caller holds mu.
-func (c *copies) replaceLatest(next *fileCopy) {
+func (c *snapshotFiles) replaceLatest(next *fileCopy) {
 	if c.latest != nil && c.latest.readers == 0 {
 		c.remove(c.latest)
 	}
 	c.latest = next
 }
 
-func (c *copies) remove(copied *fileCopy) {
+func (c *snapshotFiles) remove(copied *fileCopy) {
 	if err := removeIfThere(copied.path); err != nil {
 		c.replica.logger.Warn("remove a copy of the shard file", slog.Any("error", err))
 	}
@@ -239,11 +239,11 @@ func (c *copies) remove(copied *fileCopy) {
 // sentFile is a copy of a shard file that is being sent to a follower or a backup.
 type sentFile struct {
 	io.LimitedReader
-	file   *os.File
-	copies *copies
-	copied *fileCopy
-	unpin  func(grace time.Duration)
-	once   sync.Once
+	file          *os.File
+	snapshotFiles *snapshotFiles
+	copied        *fileCopy
+	unpin         func(grace time.Duration)
+	once          sync.Once
 	// forBackup is set if no retry will reuse the copy. The next backup would need its space for another shard.
 	forBackup bool
 }
@@ -253,7 +253,7 @@ func (f *sentFile) Close() (err error) {
 	f.once.Do(func() {
 		f.unpin(pinAfter)
 		err = f.file.Close()
-		f.copies.release(f.copied, f.N == 0 || f.forBackup)
+		f.snapshotFiles.release(f.copied, f.N == 0 || f.forBackup)
 	})
 	return err
 }

@@ -59,10 +59,10 @@ func testClosedReplicaLeavesNoCopy(t *testing.T) {
 		t.Helper()
 		noError(t, c.host("a").Drop(shard))
 	}
-	open := func(shard uint32) (*copies, io.Closer) {
+	open := func(shard uint32) (*snapshotFiles, io.Closer) {
 		t.Helper()
 		c.write(shard, "e", 0, "x")
-		s := c.host("a").Replica(shard).copies
+		s := c.host("a").Replica(shard).snapshotFiles
 		_, sent, err := s.open(t.Context())
 		noError(t, err)
 		return s, sent
@@ -87,7 +87,7 @@ func testClosedReplicaLeavesNoCopy(t *testing.T) {
 	want("dropped while it was sent", 0)
 
 	c.write(2, "e", 0, "x")
-	s = c.host("a").Replica(2).copies
+	s = c.host("a").Replica(2).snapshotFiles
 	midway = s.close
 	if _, _, err := s.open(t.Context()); !errors.Is(err, ErrClosed) {
 		t.Errorf("a copy that was finished too late: %v", err)
@@ -169,13 +169,13 @@ func testOpenCopyKeepsTheLog(t *testing.T) {
 	}
 	keeps := func() bool {
 		t.Helper()
-		r.copies.purge(t.Context())
+		r.snapshotFiles.purge(t.Context())
 		flush(t, r)
 		trimNow(t, r.group)
 		first, _ := r.log.Bounds()
 		return first <= header.Index
 	}
-	r.copies.discard()
+	r.snapshotFiles.discard()
 	newer, err := r.Copy(t.Context())
 	noError(t, err)
 	noError(t, newer.Close())
@@ -229,7 +229,7 @@ func testOneCopyIsMadeAtATime(t *testing.T) {
 		flush(t, h.Replica(shard))
 	}
 	for shard := range uint32(2) {
-		_, sent, err := h.Replica(shard).copies.open(t.Context())
+		_, sent, err := h.Replica(shard).snapshotFiles.open(t.Context())
 		noError(t, err)
 		defer func() {
 			if err := sent.Close(); err != nil {

@@ -142,7 +142,7 @@ func testNoSpaceForACopyCostsNoFlush(t *testing.T) {
 	c.startAll(1)
 	c.write(0, "e", 0, "x")
 	r := c.host("a").Replica(0)
-	if _, _, err := r.copies.open(t.Context()); err == nil {
+	if _, _, err := r.snapshotFiles.open(t.Context()); err == nil {
 		t.Fatal("a copy without room")
 	}
 	if flushed, _ := r.store.FlushedIndex(); flushed >= r.store.Meta().GetIndex() {

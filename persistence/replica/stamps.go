@@ -67,8 +67,8 @@ func (t timeline) ranBeside(s peerStamp) bool {
 	return !t.lacks(s) && run != 0 && s.Run != 0 && run != s.Run
 }
 
-// claim is what a node tells a peer about its directory, along with the stamps.
-type claim struct {
+// selfReport is what a node tells a peer about its directory, along with the stamps.
+type selfReport struct {
 	timeline
 	// process is random, and never 0.
 	process uint64
@@ -76,8 +76,8 @@ type claim struct {
 	run uint64
 }
 
-// encode returns the claim as a list of uvarints. This is a wire format.
-func (c claim) encode() (b []byte) {
+// encode returns the self-report as a list of uvarints. This is a wire format.
+func (c selfReport) encode() (b []byte) {
 	for _, n := range [...]uint64{c.process, c.run, c.Last, uint64(len(c.Breaks))} {
 		b = binary.AppendUvarint(b, n)
 	}
@@ -87,20 +87,20 @@ func (c claim) encode() (b []byte) {
 	return b
 }
 
-// decodeClaim returns the zero claim if there is none, or if it is malformed.
-func decodeClaim(b []byte) claim {
+// decodeSelfReport returns the zero self-report if there is none, or if it is malformed.
+func decodeSelfReport(b []byte) selfReport {
 	ok := true
 	next := func() uint64 {
 		n, size := binary.Uvarint(b)
 		b, ok = b[max(size, 0):], ok && size > 0
 		return n
 	}
-	c := claim{process: next(), run: next(), Last: next()}
+	c := selfReport{process: next(), run: next(), Last: next()}
 	for n := next(); n > 0 && ok; n-- {
 		c.Breaks = append(c.Breaks, [2]uint64{next(), next()})
 	}
 	if !ok {
-		return claim{}
+		return selfReport{}
 	}
 	return c
 }

@@ -25,11 +25,11 @@ func TestTimelineKeepsALongGapThroughManyRestarts(t *testing.T) {
 	}
 }
 
-func FuzzClaim(f *testing.F) {
-	f.Add(claim{timeline{9, [][2]uint64{{0, 3}, {5, 8}}}, 1, 2}.encode())
+func FuzzSelfReport(f *testing.F) {
+	f.Add(selfReport{timeline{9, [][2]uint64{{0, 3}, {5, 8}}}, 1, 2}.encode())
 	f.Add([]byte{1, 2, 3, 0xff, 0xff, 0xff, 0xff, 0x7f})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if c := decodeClaim(b); !reflect.DeepEqual(decodeClaim(c.encode()), c) || len(c.Breaks) > len(b) {
+		if c := decodeSelfReport(b); !reflect.DeepEqual(decodeSelfReport(c.encode()), c) || len(c.Breaks) > len(b) {
 			t.Errorf("%+v", c)
 		}
 	})

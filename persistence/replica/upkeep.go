@@ -12,7 +12,7 @@ func (r *Replica) Upkeep() error {
 	if _, paused := store.MergeBacklog(); paused != nil {
 		return fmt.Errorf("its merges are paused: %w", paused)
 	}
-	if why := r.copies.lowSpace.why(); why != "" {
+	if why := r.snapshotFiles.lowSpace.why(); why != "" {
 		return fmt.Errorf("it cannot be copied for a backup or another replica: %s", why)
 	}
 	if why := r.lowSpace.why(); why != "" {

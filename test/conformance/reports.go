@@ -59,7 +59,7 @@ func reports(t *testing.T, w Worker) {
 		t.Errorf("a reply that cannot be encoded arrives as %+v", r)
 	}
 	for i := range uint64(vendorLimit) {
-		lost.callWith(workerproto.FunctionCall{Number: 3 + i, Ticket: fmt.Sprint(i), Stamp: "s", Attempt: 2, Key: "k"}, &v1.Charge{N: 106})
+		lost.callWith(workerproto.FunctionCall{Number: 3 + i, Ticket: fmt.Sprint(i), Memo: "s", Attempt: 2, Key: "k"}, &v1.Charge{N: 106})
 	}
 	lost.await(workerproto.Room, func(f *workerproto.Frame) bool { return f.Places[0].Free == 0 && f.Number == 2+vendorLimit })
 	if r := result(100, &v1.Charge{N: 1}); r.NotYet == nil || !r.NotYet.Full {
@@ -79,7 +79,7 @@ func reports(t *testing.T, w Worker) {
 		t.Fatalf("the worker returns with %v, %d free places and %+v", n.query, free, status)
 	}
 	for _, o := range status.Orphans {
-		if o.Stamp != "s" || o.Attempt != 2 || o.State != workerproto.Running {
+		if o.Memo != "s" || o.Attempt != 2 || o.State != workerproto.Running {
 			t.Errorf("an orphan is %+v", o)
 		}
 		n.send(workerproto.Header{Type: workerproto.Dismiss, Ticket: o.Ticket, Forget: o.Ticket == "0"}, nil)

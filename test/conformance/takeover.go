@@ -14,9 +14,9 @@ func (n scriptedNode) tell(what workerproto.FrameType, number uint64) {
 	n.send(workerproto.Header{Type: what, Number: number}, nil)
 }
 
-func (n scriptedNode) claim(number uint64, ticket string, fence uint64, want workerproto.FrameType) *workerproto.Frame {
+func (n scriptedNode) bid(number uint64, ticket string, fence uint64, want workerproto.FrameType) *workerproto.Frame {
 	n.t.Helper()
-	n.send(workerproto.Header{Type: workerproto.Claim, Number: number, Ticket: ticket, Fence: fence}, nil)
+	n.send(workerproto.Header{Type: workerproto.Bid, Number: number, Ticket: ticket, Fence: fence}, nil)
 	return n.receive(want)
 }
 
@@ -43,24 +43,24 @@ func takeovers(t *testing.T, w Worker) {
 	if s := n.ping(); s == nil || !s.Keeps || s.Running != 1 || s.Elsewhere["vendor"] != 1 || len(s.Orphans) != 2 || s.Orphans[0].Source.Kind != "box" {
 		t.Fatalf("the status is %+v", s)
 	}
-	n.claim(1, "k", 5, workerproto.Gone)
-	n.claim(2, "large", 0, workerproto.Claimed)
+	n.bid(1, "k", 5, workerproto.Gone)
+	n.bid(2, "large", 0, workerproto.Granted)
 	n.receive(workerproto.Ready)
-	n.claim(3, "large", 5, workerproto.Claimed)
+	n.bid(3, "large", 5, workerproto.Granted)
 	size := n.receive(workerproto.Ready).Size
 	n.send(workerproto.Header{Type: workerproto.Fetch, Number: 3, Done: []uint64{2}}, nil)
 	if f := n.receive(workerproto.Return); f.Return.Number != 3 || int64(len(f.Data)) != size {
 		t.Errorf("a reply of %d bytes arrives as %+v, with %d", size, f.Return, len(f.Data))
 	}
-	n.send(workerproto.Header{Type: workerproto.Claim, Number: 4, Ticket: "large", Fence: 6, Done: []uint64{3}}, nil)
+	n.send(workerproto.Header{Type: workerproto.Bid, Number: 4, Ticket: "large", Fence: 6, Done: []uint64{3}}, nil)
 	n.receive(workerproto.Gone)
 
-	if held := n.claim(5, "runs", 5, workerproto.Claimed).Held; !held.InDoubt || held.Timeout <= 0 || held.Timeout >= time.Hour.Microseconds() {
+	if held := n.bid(5, "runs", 5, workerproto.Granted).Held; !held.InDoubt || held.Timeout <= 0 || held.Timeout >= time.Hour.Microseconds() {
 		t.Errorf("the running call is %+v", held)
 	}
-	n.claim(6, "runs", 6, workerproto.Claimed)
-	n.claim(7, "runs", 5, workerproto.Gone)
-	n.claim(8, "runs", 6, workerproto.Gone)
+	n.bid(6, "runs", 6, workerproto.Granted)
+	n.bid(7, "runs", 5, workerproto.Gone)
+	n.bid(8, "runs", 6, workerproto.Gone)
 	for _, stale := range []workerproto.FrameType{workerproto.Unwanted, workerproto.Release} {
 		n.tell(stale, 5)
 		if s := n.receive(workerproto.Gone).Status; s.Running != 0 {
@@ -71,7 +71,7 @@ func takeovers(t *testing.T, w Worker) {
 	if s := n.receive(workerproto.Gone).Status; s.Elsewhere["vendor"] != 1 {
 		t.Errorf("after a release, the status is %+v", s)
 	}
-	n.claim(9, "runs", 7, workerproto.Claimed)
+	n.bid(9, "runs", 7, workerproto.Granted)
 	n.tell(workerproto.Unwanted, 9)
 	if returned := n.receive(workerproto.Return).Return; returned.Number != 9 || returned.Result.Error == nil {
 		t.Errorf("the function that has stopped returns %+v", returned)

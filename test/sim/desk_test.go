@@ -159,7 +159,7 @@ func (l *ledger) completes(p *peer, index uint64, c *recordv1.Commit) {
 		if _, pending := l.timers[of+" "+model.ReplyTimer(k.GetCommandType(), string(k.GetKey()))]; again || !pending {
 			p.fail("key %s is completed at index %d; stored before: %t, pending: %t", key, index, again, pending)
 		}
-		l.keys[key] = stamp{ref: model.RefOf(c.GetEntity()), commandType: k.GetCommandType(), key: k.GetKey(), acceptedAt: k.GetAcceptedAt()}
+		l.keys[key] = usedKey{ref: model.RefOf(c.GetEntity()), commandType: k.GetCommandType(), key: k.GetKey(), acceptedAt: k.GetAcceptedAt()}
 		p.world.count("deferred replies " + cmp.Or(done.GetOutcome().GetReason(), "given"))
 	}
 }

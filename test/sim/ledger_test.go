@@ -26,7 +26,7 @@ import (
 type ledger struct {
 	mu       sync.Mutex
 	facts    map[position]fact
-	keys     map[string]stamp
+	keys     map[string]usedKey
 	versions map[string]uint64
 	counts   map[string]int64  // by guest, what has taken effect since its deletion
 	timers   map[string]alarm  // by entity and name
@@ -38,8 +38,8 @@ type ledger struct {
 	sealed [allShards]bool
 }
 
-// stamp is a key that has taken effect.
-type stamp struct {
+// usedKey is a key that has taken effect.
+type usedKey struct {
 	ref         entity.Ref
 	commandType string
 	key         []byte
@@ -67,7 +67,7 @@ type fact struct {
 
 func newLedger() *ledger {
 	return &ledger{
-		facts: map[position]fact{}, keys: map[string]stamp{}, versions: map[string]uint64{}, counts: map[string]int64{},
+		facts: map[position]fact{}, keys: map[string]usedKey{}, versions: map[string]uint64{}, counts: map[string]int64{},
 		timers: map[string]alarm{}, rows: map[string]uint64{}, marks: map[string]uint64{}, sent: map[string]uint64{},
 		idle: map[string]bool{},
 	}
@@ -198,7 +198,7 @@ func (l *ledger) commit(p *peer, index uint64, c *recordv1.Commit) {
 		if _, again := l.keys[key]; again {
 			p.fail("key %s takes effect again at index %d", key, index)
 		}
-		l.keys[key] = stamp{
+		l.keys[key] = usedKey{
 			ref:         entity.Ref{Tenant: c.GetEntity().GetTenant(), Kind: c.GetEntity().GetKind(), ID: c.GetEntity().GetId()},
 			commandType: k.GetCommandType(), key: k.GetKey(), acceptedAt: k.GetAcceptedAt(),
 		}

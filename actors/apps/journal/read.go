@@ -9,13 +9,13 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// stampOf returns a value that tells apart journal entries with the same sequence number. Numbers are reused
+// tagOf returns a value that tells apart journal entries with the same sequence number. Numbers are reused
 // after an entity is deleted or the cluster is restored.
-func stampOf(e *journalv1.Entry) uint64 { return uint64(e.GetTime()) ^ e.GetVersion()<<40 }
+func tagOf(e *journalv1.Entry) uint64 { return uint64(e.GetTime()) ^ e.GetVersion()<<40 }
 
 // CursorOf returns the cursor that continues after an entry.
 func CursorOf(e *journalv1.Entry) *journalv1.Cursor {
-	return &journalv1.Cursor{Sequence: e.GetSequence(), Stamp: stampOf(e)}
+	return &journalv1.Cursor{Sequence: e.GetSequence(), Stamp: tagOf(e)}
 }
 
 // Selection says which entries of a journal to read. Reading starts after the cursor After if that is set,
@@ -86,7 +86,7 @@ func (r Reader) start(j *journalv1.Journal, sel Selection) (*journalv1.Cursor, e
 		if err != nil {
 			return nil, err
 		}
-		at.Stamp = stampOf(e)
+		at.Stamp = tagOf(e)
 	}
 	if sel.After != nil && (at.GetSequence() > j.GetLast() || at.GetStamp() != sel.After.GetStamp()) {
 		return nil, expired("the cursor's entry no longer exists, because the entity was deleted or the cluster was restored")

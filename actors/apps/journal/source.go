@@ -251,7 +251,7 @@ func (t *Turn) trim(j *journalv1.Journal, limit int) error {
 			break
 		}
 		remove(t.Context, entryKey(j.GetName(), e.GetSequence()))
-		j.Removed, j.RemovedStamp, t.changed = e.GetSequence(), stampOf(e), true
+		j.Removed, j.RemovedStamp, t.changed = e.GetSequence(), tagOf(e), true
 	}
 	return nil
 }

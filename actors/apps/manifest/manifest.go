@@ -247,10 +247,10 @@ func (noWorkers) Handlers(app *App, _ string) func(model.Role) model.Func {
 	}
 }
 
-// Claim returns the rank of this app's definition of a message type. If several apps define the same type,
+// Rank returns the rank of this app's definition of a message type. If several apps define the same type,
 // the highest rank wins. The rank is 2 if the message's proto package has the app's name, 1 if the app's
 // kinds store or handle the message, and 0 otherwise.
-func (a *App) Claim(message protoreflect.FullName) int {
+func (a *App) Rank(message protoreflect.FullName) int {
 	if t := a.Messages[message]; t != nil && string(t.Descriptor().ParentFile().Package()) == a.Name {
 		return 2
 	}

@@ -32,17 +32,17 @@ func (t bytesType) Descriptor() protoreflect.MessageDescriptor { return t.desc }
 type encoded struct {
 	desc protoreflect.MessageDescriptor
 	data []byte // immutable, and shared with clones
-	// stamp is a number that identifies the current content of an entity's state. Clones share the stamp, and
+	// revision is a number that identifies the current content of an entity's state. Clones share the revision, and
 	// a change assigns a new one. A [chain] uses it to check that a result that a worker computed in advance
 	// is based on the entity's current state. It is 0 for the initial state.
-	stamp uint64
+	revision uint64
 	// The field "changed" holds the decoded message once it has been modified through reflection. The field
 	// "data" is then no longer used.
 	changed *dynamicpb.Message
 }
 
-// stamps holds the latest stamp.
-var stamps atomic.Uint64 //nolint:gochecknoglobals // stamps must be unique in the process
+// revisions holds the latest revision.
+var revisions atomic.Uint64 //nolint:gochecknoglobals // revisions must be unique in the process
 
 // HandledByWorker implements model.RemoteState.
 func (*encoded) HandledByWorker() {}
@@ -106,7 +106,7 @@ func (m *encoded) only(f protoreflect.FieldDescriptor) *dynamicpb.Message {
 }
 
 func (m *encoded) mutable() *dynamicpb.Message {
-	m.changed, m.data, m.stamp = m.decode(m.data), nil, stamps.Add(1)
+	m.changed, m.data, m.revision = m.decode(m.data), nil, revisions.Add(1)
 	return m.changed
 }
 
@@ -129,7 +129,7 @@ var encodedMethods = protoiface.Methods{ //nolint:gochecknoglobals // a constant
 		m := in.Message.(*encoded)
 		err := validate(m.desc, in.Buf, maxDepth)
 		if err == nil {
-			m.data, m.stamp = slices.Concat(m.data, in.Buf), stamps.Add(1)
+			m.data, m.revision = slices.Concat(m.data, in.Buf), revisions.Add(1)
 		}
 		return protoiface.UnmarshalOutput{Flags: protoiface.UnmarshalInitialized}, err
 	},
@@ -139,7 +139,7 @@ var encodedMethods = protoiface.Methods{ //nolint:gochecknoglobals // a constant
 		if !ok || from.changed != nil || len(to.data) > 0 {
 			return protoiface.MergeOutput{} // merge by reflection
 		}
-		to.data, to.stamp = from.data, from.stamp
+		to.data, to.revision = from.data, from.revision
 		return protoiface.MergeOutput{Flags: protoiface.MergeComplete}
 	},
 	CheckInitialized: func(protoiface.CheckInitializedInput) (protoiface.CheckInitializedOutput, error) {

@@ -37,7 +37,7 @@ type chain struct {
 	frame    *received
 	messages []model.Upcoming
 	results  []workerproto.Result
-	// base identifies the entity state from which results[0] was computed (see encoded.stamp).
+	// base identifies the entity state from which results[0] was computed (see encoded.revision).
 	base uint64
 	// limit is the number of queued messages that may be added to the entity's next request to a worker. It
 	// is reduced if the worker did not handle all messages of the last request, or if the results were too
@@ -46,7 +46,7 @@ type chain struct {
 }
 
 // newChain returns a chain with all results of the task t except the first, which the caller uses at once.
-// The last two arguments identify states of the entity (see encoded.stamp). One is the state before the
+// The last two arguments identify states of the entity (see encoded.revision). One is the state before the
 // task's first message, and the other is the state that this message produces if it succeeds.
 func newChain(t *task, upcoming []model.Upcoming, before, after uint64) *chain {
 	c := &chain{kind: t.kind, now: t.now, frame: t.frame, messages: upcoming, results: t.results, base: before, limit: workerproto.MaxSteps - 1}
@@ -65,10 +65,10 @@ func (c *chain) Left() int { return len(c.results) }
 
 // advance drops the chain's first result, after it has been used. A successful result changes the entity's
 // state, so in that case advance sets c.base to the argument, which identifies the new state (see
-// encoded.stamp).
-func (c *chain) advance(stamp uint64) {
+// encoded.revision).
+func (c *chain) advance(revision uint64) {
 	if c.results[0].Succeeded() {
-		c.base = stamp
+		c.base = revision
 	}
 	if c.results[0].EndsTask() || len(c.results) == 1 {
 		c.results, c.messages, c.frame = nil, nil, nil
@@ -78,11 +78,11 @@ func (c *chain) advance(stamp uint64) {
 }
 
 // takePrepared returns the result that a worker has computed in advance for the current message, and removes
-// it from the entity's chain. It also returns a new stamp, the number that identifies the resulting state.
+// it from the entity's chain. It also returns a new revision, the number that identifies the resulting state.
 //
 // If there is no usable result, it returns nil, and the caller must ask the worker. The last return value is
 // then the maximum number of queued messages that the caller may add to that request.
-func (h *call) takePrepared(ahead model.Lookahead) (result *workerproto.Result, stamp uint64, limit int) {
+func (h *call) takePrepared(ahead model.Lookahead) (result *workerproto.Result, revision uint64, limit int) {
 	if ahead == nil {
 		return nil, 0, 0
 	}
@@ -91,14 +91,14 @@ func (h *call) takePrepared(ahead model.Lookahead) (result *workerproto.Result, 
 		return nil, 0, workerproto.MaxSteps - 1
 	}
 	if age := h.c.Time().Sub(c.now); len(c.results) == 0 || c.results[0].Need != nil || c.kind != h.kind ||
-		c.base != h.state.stamp || age < 0 || age > chainTime || !h.is(c.messages[0]) {
+		c.base != h.state.revision || age < 0 || age > chainTime || !h.is(c.messages[0]) {
 		*ahead.Prepared() = nil
 		return nil, 0, c.limit
 	}
-	result, stamp, h.frame, c.messages = &c.results[0], stamps.Add(1), c.frame, c.messages[1:]
-	c.advance(stamp)
+	result, revision, h.frame, c.messages = &c.results[0], revisions.Add(1), c.frame, c.messages[1:]
+	c.advance(revision)
 	h.c.SetTime(c.now)
-	return result, stamp, 0
+	return result, revision, 0
 }
 
 // is reports whether a worker would compute the same result for the given queued message as for the message

@@ -473,7 +473,7 @@ func (c *conn) handle(f *workerproto.Frame) error {
 		return c.deliver(f)
 	case workerproto.Return:
 		return c.returned(f)
-	case workerproto.Claimed, workerproto.Ready, workerproto.Gone:
+	case workerproto.Granted, workerproto.Ready, workerproto.Gone:
 		c.answered(f)
 	case workerproto.Pong:
 		if c.isUnintroduced() {
@@ -483,7 +483,7 @@ func (c *conn) handle(f *workerproto.Frame) error {
 		c.listOrphans()
 		c.reclaimOrphans()
 		c.transit, c.pinged = min(c.transit, time.Since(c.pinged)), time.Time{}
-	case workerproto.Ping, workerproto.Tasks, workerproto.Call, workerproto.Unwanted, workerproto.Claim, workerproto.Release,
+	case workerproto.Ping, workerproto.Tasks, workerproto.Call, workerproto.Unwanted, workerproto.Bid, workerproto.Release,
 		workerproto.Fetch, workerproto.Dismiss, workerproto.Confirm, workerproto.Bye: // these only show that the worker is alive
 	}
 	return nil

@@ -36,8 +36,8 @@ const (
 type Custody struct {
 	// Ticket names the attempt among all that a worker can ever get. Without one, nobody can take the function over.
 	Ticket string
-	// Stamp is the call's [workerproto.FunctionCall.Stamp].
-	Stamp string
+	// Memo is the call's [workerproto.FunctionCall.Memo].
+	Memo string
 	// Repeats reports whether an orphan of the same lane is an earlier attempt at the call. It may be nil.
 	Repeats func(workerproto.Orphan) bool
 	// Demand is the call's reserved place, or nil.

@@ -60,7 +60,7 @@ func (f *functionCall) awaitArrival() {
 
 // The callers of the remaining methods hold the pool's mutex.
 
-// hasArrived reports whether the worker is known to have the call, because it has answered a claim or a later ping.
+// hasArrived reports whether the worker is known to have the call, because it has answered a bid or a later ping.
 func (f *functionCall) hasArrived() bool { return f.held != nil || f.conn.pongs > f.pingsBefore }
 
 // canPassOn reports whether any node could take over a new call. Passing it on frees this node's slot, so the functions
@@ -89,7 +89,7 @@ func (c *conn) keepWanted(f *functionCall) {
 	c.wanted[f.call.Ticket] = &wantedOrphan{lane: f.call.Lane(), due: time.Now().Add(reclaimInterval), until: f.custody.Direct.WantedUntil}
 }
 
-// reclaimOrphans claims and releases the functions that still wait for their takeover. The claim has the lowest fence, so it
+// reclaimOrphans bids for and releases the functions that still wait for their takeover. The bid has the lowest fence, so it
 // fails if another owner has been quicker. The worker's answers name no known call, and are ignored.
 func (c *conn) reclaimOrphans() {
 	now := time.Now()
@@ -102,7 +102,7 @@ func (c *conn) reclaimOrphans() {
 		default:
 			r.due = now.Add(reclaimInterval)
 			c.lastCall++
-			c.post(workerproto.Header{Type: workerproto.Claim, Number: c.lastCall, Ticket: ticket})
+			c.post(workerproto.Header{Type: workerproto.Bid, Number: c.lastCall, Ticket: ticket})
 			c.post(workerproto.Header{Type: workerproto.Release, Number: c.lastCall})
 		}
 	}

@@ -66,7 +66,7 @@ func (e *RunningError) Result() (*workerproto.Result, []byte, error) {
 func (e *RunningError) Error() string { return record.NotReturned + e.cause.Error() }
 func (e *RunningError) Unwrap() error { return e.cause }
 
-// functionCall is one call of a sink function, or a claim to one. The pool's mutex protects its mutable fields.
+// functionCall is one call of a sink function, or a bid for one. The pool's mutex protects its mutable fields.
 type functionCall struct {
 	conn      *conn
 	custody   *Custody
@@ -88,8 +88,8 @@ type functionCall struct {
 	// The other fields matter only for a call with a ticket.
 	sentAt      time.Time
 	pingsBefore uint64
-	held        *workerproto.Held // the answer to a claim that has succeeded
-	answered    chan<- struct{}   // wakes the search that has sent the claim
+	held        *workerproto.Held // the answer to a bid that has succeeded
+	answered    chan<- struct{}   // wakes the search that has sent the bid
 	// settled is set by Custody.Settle, and released once the connection does not own the call.
 	settled, released bool
 	large             largeReply
@@ -127,7 +127,7 @@ func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCa
 			return nil, nil, fmt.Errorf("%w: %w", ErrNotCalled, err)
 		}
 	} else {
-		f = p.claim(t, custody, nil)
+		f = p.bid(t, custody, nil)
 		if f == nil {
 			if !t.suspect && !isClosed(custody.Aborted) { // it may have killed its worker, and only another node has seen that
 				p.suspects.add(t)
@@ -238,7 +238,7 @@ func (p *Pool) follow(ctx context.Context, t *task, f *functionCall, custody *Cu
 		lost := f
 		f = nil
 		if lost.hasTicket() && ctx.Err() == nil {
-			f = p.claim(t, custody, lost.conn)
+			f = p.bid(t, custody, lost.conn)
 		}
 		if f == nil {
 			if custody.Direct != nil && custody.Direct.LedgerElsewhere { // that node may still have the worker
@@ -353,7 +353,7 @@ func (p *Pool) enqueue(t *task, f *functionCall, custody *Custody) error {
 	p.assign(t, c)
 	if c.takeovers {
 		f.call.Ticket = custody.Ticket
-		f.call.Stamp = custody.Stamp
+		f.call.Memo = custody.Memo
 	}
 	if t.suspect {
 		f.suspect = true

@@ -105,7 +105,7 @@ type call struct {
 
 func (h *call) run() (proto.Message, error) {
 	ahead, _ := h.c.Tables().(model.Lookahead)
-	result, stamp, chainLimit := h.takePrepared(ahead)
+	result, revision, chainLimit := h.takePrepared(ahead)
 	if result == nil {
 		first, err := h.step()
 		if err != nil {
@@ -123,9 +123,9 @@ func (h *call) run() (proto.Message, error) {
 			h.FailIfTooLarge(err) // the handler has read too much
 			return nil, h.abort(err)
 		}
-		result, stamp = &t.results[0], stamps.Add(1)
+		result, revision = &t.results[0], revisions.Add(1)
 		if len(upcoming) > 0 {
-			*ahead.Prepared() = newChain(t, upcoming, h.state.stamp, stamp)
+			*ahead.Prepared() = newChain(t, upcoming, h.state.revision, revision)
 		}
 	}
 	if worker := h.frame.from; worker != nil {
@@ -145,7 +145,7 @@ func (h *call) run() (proto.Message, error) {
 		return nil, h.abort(err)
 	}
 	h.pool.retries.clear(h.task)
-	h.state.stamp = stamp
+	h.state.revision = revision
 	return reply, nil
 }
 

@@ -34,15 +34,15 @@ type search struct {
 	mayHave func(*conn) bool
 	// expected is the time until which a worker that has lost its connection may return.
 	expected time.Time
-	claims   map[*conn]*functionCall // nil once the worker has answered that it lacks the call, or was lost
+	bids     map[*conn]*functionCall // nil once the worker has answered that it lacks the call, or was lost
 	answered chan struct{}
 }
 
-// claim takes over a call from the worker that has it, or returns nil if none does. If lost is set, the call was on that
+// bid takes over a call from the worker that has it, or returns nil if none does. If lost is set, the call was on that
 // connection.
-func (p *Pool) claim(t *task, custody *Custody, lost *conn) *functionCall {
+func (p *Pool) bid(t *task, custody *Custody, lost *conn) *functionCall {
 	kind := t.kind
-	s := &search{pool: p, custody: custody, call: *t.call, claims: map[*conn]*functionCall{}, answered: make(chan struct{}, 1)}
+	s := &search{pool: p, custody: custody, call: *t.call, bids: map[*conn]*functionCall{}, answered: make(chan struct{}, 1)}
 	s.call.Ticket = custody.Ticket
 	s.mayHave = func(c *conn) bool { // its manifest may have been replaced since
 		return c.takeovers && c.App == kind.App && c.mayKind(kind.Name) && (lost == nil || c.Name == lost.Name)
@@ -55,7 +55,7 @@ func (p *Pool) claim(t *task, custody *Custody, lost *conn) *functionCall {
 	defer s.withdraw()
 	for began := time.Now(); time.Since(began) < maxSearch && !isClosed(custody.Aborted); {
 		found, waits := s.step(lost == nil)
-		askedNobody := len(s.claims) == 0 && time.Since(began) < reconnectTime
+		askedNobody := len(s.bids) == 0 && time.Since(began) < reconnectTime
 		if !waits && !askedNobody {
 			return found
 		}
@@ -75,25 +75,25 @@ func (s *search) step(gathers bool) (found *functionCall, waits bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, c := range p.conns {
-		if _, asked := s.claims[c]; !asked && s.mayHave(c) {
+		if _, asked := s.bids[c]; !asked && s.mayHave(c) {
 			f := &functionCall{call: s.call, custody: s.custody, sent: true, answered: s.answered}
-			s.claims[c] = f
+			s.bids[c] = f
 			c.addCall(f)
-			c.post(workerproto.Header{Type: workerproto.Claim, Number: f.call.Number, Ticket: s.custody.Ticket, Fence: s.custody.Fence})
+			c.post(workerproto.Header{Type: workerproto.Bid, Number: f.call.Number, Ticket: s.custody.Ticket, Fence: s.custody.Fence})
 			c.enforceDue()
 		}
 	}
-	for c, f := range s.claims {
+	for c, f := range s.bids {
 		switch {
 		case f == nil:
 		case f.held != nil:
-			s.claims[c] = nil
+			s.bids[c] = nil
 			s.custody.call.Store(f)
 			return f, false
 		case !isClosed(f.done):
 			waits = true
 		default:
-			s.claims[c] = nil
+			s.bids[c] = nil
 			if !f.released {
 				s.expected = time.Now().Add(reconnectTime)
 			}
@@ -103,11 +103,11 @@ func (s *search) step(gathers bool) (found *functionCall, waits bool) {
 	return nil, waits || p.closed || time.Now().Before(s.expected) || gathers && p.expectsWorkers(firstWorkerTime, gatherTime)
 }
 
-// withdraw gives up the claims that are still open.
+// withdraw gives up the bids that are still open.
 func (s *search) withdraw() {
 	s.pool.mu.Lock()
 	defer s.pool.mu.Unlock()
-	for _, f := range s.claims {
+	for _, f := range s.bids {
 		if f != nil {
 			f.abandoned = true
 			f.settle(false)
@@ -141,7 +141,7 @@ func (c *conn) answered(frame *workerproto.Frame) {
 	switch {
 	case f == nil || !f.hasTicket():
 		return
-	case frame.Type == workerproto.Claimed:
+	case frame.Type == workerproto.Granted:
 		f.held = frame.Held
 		c.unlist(f.call.Lane(), f.call.Ticket)
 	case frame.Type == workerproto.Ready:

@@ -36,7 +36,7 @@ func (r rig) start(custody *Custody) <-chan error {
 }
 
 func holding(c net.Conn, in *workerproto.Frame) {
-	tell(c, workerproto.Header{Type: workerproto.Claimed, Number: in.Number, Held: &workerproto.Held{}})
+	tell(c, workerproto.Header{Type: workerproto.Granted, Number: in.Number, Held: &workerproto.Held{}})
 	sendReply(c, in.Number, 0)
 }
 

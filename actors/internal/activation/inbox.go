@@ -31,10 +31,10 @@ type inbox struct {
 // Delivery holds consecutive events of one lane, on their way to the destination's activation. It travels in
 // the Work field of an admission.Call.
 type Delivery struct {
-	source model.Ref
-	events []*recordv1.Row
-	stamp  []byte
-	opens  bool // set if the delivery starts a lane; the stamp is then stored with the lane's first applied mark
+	source  model.Ref
+	events  []*recordv1.Row
+	ordinal []byte
+	opens   bool // set if the delivery starts a lane; the ordinal is then stored with the lane's first applied mark
 	// again is set when the delivery is being tried a second time. The first try found that earlier events of
 	// the lane were missing; see inbox.gap.
 	again bool
@@ -78,7 +78,7 @@ func (n *Node) OpenDelivery(c *admission.Call, req *nodev1.DeliverRequest) error
 		c.Work = &purge.Request{Step: step, From: source}
 		return nil
 	}
-	c.Work = &Delivery{source: source, events: events, stamp: req.GetStamp()}
+	c.Work = &Delivery{source: source, events: events, ordinal: req.GetStamp()}
 	return nil
 }
 
@@ -100,7 +100,7 @@ type inboundLane struct {
 	current  uint64
 	applied  uint64
 	skipped  uint64 // lane sequence of the latest committed event that was skipped instead of handled
-	opened   []byte // the stamp of the lane's first delivery; see stamp.go in package relay
+	opened   []byte // the ordinal of the lane's first delivery; see ordinal.go in package relay
 	inFlight int
 }
 
@@ -469,18 +469,18 @@ func (in *inbox) laneOf(c *admission.Call, d *Delivery) *inboundLane {
 		fence = s.opened
 	} else if err == nil {
 		// The lane has no applied mark, possibly because a purge removed it. A late delivery from before that
-		// purge must not begin the lane again. So read the purge's fence, which is the lowest delivery stamp
-		// that may begin a lane (see relay/stamp.go). The fence must be read after the applied mark.
+		// purge must not begin the lane again. So read the purge's fence, which is the lowest delivery ordinal
+		// that may begin a lane (see relay/ordinal.go). The fence must be read after the applied mark.
 		// Otherwise a purge between the two reads could remove the mark and raise the fence, and the fence
 		// that was read would be out of date.
 		if fence, err = in.a.shard.Store.Fence(d.source); fence != nil {
-			s.opened, d.opens = d.stamp, true
+			s.opened, d.opens = d.ordinal, true
 		}
 	}
 	switch {
 	case err != nil:
 		c.Refuse(in.a.errRead("applied mark", err))
-	case bytes.Compare(d.stamp, fence) < 0:
+	case bytes.Compare(d.ordinal, fence) < 0:
 		c.Refuse(model.Errorf(model.NotExecuted, "the delivery was sent before a purge, and must be sent again"))
 	default:
 		return s

@@ -29,9 +29,9 @@ type Change struct {
 func (s *Sender) SkipAtDestination(
 	ctx context.Context, leadership config.Leadership, store config.Store, source, destination model.Ref, sequence uint64,
 ) (taken bool, err error) {
-	// Take the delivery's stamp before reading the lane. Otherwise the stamp could be newer than a purge of
+	// Take the delivery's ordinal before reading the lane. Otherwise the ordinal could be newer than a purge of
 	// the destination's applied mark, and a duplicate would go unrecognized; see job.read.
-	cfg, stamp := s.cfg, stampOf(leadership, s.ticks.Load())
+	cfg, ordinal := s.cfg, ordinalOf(leadership, s.ticks.Load())
 	lane, err := store.Lane(source, destination)
 	if err != nil || lane.GetConfirmed()+1 != sequence {
 		return false, err
@@ -49,7 +49,7 @@ func (s *Sender) SkipAtDestination(
 	events[0].Event = nil
 	ctx, cancel := context.WithTimeout(ctx, cfg.SendTimeout)
 	defer cancel()
-	answer, err := DeliverOne(ctx, cfg.Transport, &nodev1.DeliverRequest{Rows: withOpening(events, lane), Stamp: stamp})
+	answer, err := DeliverOne(ctx, cfg.Transport, &nodev1.DeliverRequest{Rows: withOpening(events, lane), Stamp: ordinal})
 	switch {
 	case err != nil:
 		return false, model.Errorf(model.OutcomeUnknown,
@@ -70,7 +70,7 @@ func (s *Sender) SkipAtDestination(
 func (s *Sender) DeliverInstead(
 	ctx context.Context, leadership config.Leadership, store config.Store, source, destination model.Ref, sequence uint64, event *recordv1.Payload,
 ) error {
-	stamp := stampOf(leadership, s.ticks.Load()) // before the lane is read, as in SkipAtDestination
+	ordinal := ordinalOf(leadership, s.ticks.Load()) // before the lane is read, as in SkipAtDestination
 	lane, err := store.Lane(source, destination)
 	if err != nil {
 		return err
@@ -85,7 +85,7 @@ func (s *Sender) DeliverInstead(
 	events[0].Event = event
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.SendTimeout)
 	defer cancel()
-	switch answer, err := DeliverOne(ctx, s.cfg.Transport, &nodev1.DeliverRequest{Rows: withOpening(events, lane), Stamp: stamp}); {
+	switch answer, err := DeliverOne(ctx, s.cfg.Transport, &nodev1.DeliverRequest{Rows: withOpening(events, lane), Stamp: ordinal}); {
 	case err != nil:
 		return model.Errorf(model.OutcomeUnknown, "whether %v has applied the event is not known (%v): repeat the command", destination, err)
 	case answer.GetApplied() < sequence:

@@ -63,7 +63,7 @@ type job struct {
 	// Lane.applied, but a refusal does not count as a failed attempt.
 	outdated atomic.Bool
 
-	stamp     []byte
+	ordinal   []byte
 	base      uint64 // the stored lane's sequence numbers begin at base+1
 	recipient *recipient
 	packed    time.Time
@@ -82,13 +82,13 @@ type job struct {
 type Sender struct {
 	cfg     *config.Config
 	system  *actorsystem.System
-	ticks   atomic.Uint64   // the counter in the stamps that order deliveries; see stamp.go
+	ticks   atomic.Uint64   // the counter in the ordinals that order deliveries; see ordinal.go
 	bundler config.Bundler  // nil if the transport is not a Bundler
 	life    context.Context //nolint:containedctx // ends the batches in flight at close
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
 
-	// began holds the stamp at which each current leadership has begun.
+	// began holds the ordinal at which each current leadership has begun.
 	began sync.Map
 
 	mu     sync.Mutex
@@ -284,16 +284,16 @@ func (s *Sender) pack(r *route) *batch {
 // read loads the events to deliver from the store, unless the job already has them. All events of a delivery
 // must have been emitted in the same cluster epoch, so read stops before the first event of another epoch.
 func (j *job) read(bytes int) error {
-	// Take the delivery's stamp, a logical timestamp that orders it relative to purges (see stamp.go), before
-	// checking that the relay is running. A relay must never send with a stamp that was taken after it
+	// Take the delivery's ordinal, which orders it relative to purges (see ordinal.go), before
+	// checking that the relay is running. A relay must never send with an ordinal that was taken after it
 	// stopped.
-	j.stamp = stampOf(j.relay.Leadership, j.relay.sender.ticks.Load())
+	j.ordinal = ordinalOf(j.relay.Leadership, j.relay.sender.ticks.Load())
 	if j.relay.stopped() {
 		return context.Canceled
 	}
-	// Check in the store, after taking the stamp, that the first event is still unacknowledged. If it is
+	// Check in the store, after taking the ordinal, that the first event is still unacknowledged. If it is
 	// acknowledged, a purge may already have removed the destination's applied mark. The destination then
-	// recognizes a duplicate only if its stamp is older than the purge. This delivery's stamp could be newer,
+	// recognizes a duplicate only if its ordinal is older than the purge. This delivery's ordinal could be newer,
 	// so the event would be applied a second time.
 	stored, err := j.relay.Store.Lane(j.relay.Ref, j.to)
 	if err != nil {
@@ -402,7 +402,7 @@ func (s *Sender) request(p *batch) *nodev1.DeliverBatchRequest {
 	req, events := &nodev1.DeliverBatchRequest{Shard: p.route.key.shard, Lanes: make([]*nodev1.DeliverRequest, len(jobs))}, 0
 	lanes := make([]nodev1.DeliverRequest, len(jobs))
 	for i, j := range jobs {
-		lanes[i].Rows, lanes[i].Stamp = j.events, j.stamp
+		lanes[i].Rows, lanes[i].Stamp = j.events, j.ordinal
 		req.Lanes[i], j.spans = &lanes[i], s.sendSpans(j, j.events)
 		events += len(j.events)
 	}

@@ -50,7 +50,7 @@ func (r *relay) firstIfWithdrawn(l *Lane) []*recordv1.Row {
 // withdraw makes a lane deliver its next event now, if that is withdrawn. It also ends the lane's parking, but not an
 // operator's pause.
 func (r *relay) withdraw(l *Lane) {
-	stamp := stampOf(r.Leadership, r.sender.ticks.Load()) // before the lane is read; see job.read
+	ordinal := ordinalOf(r.Leadership, r.sender.ticks.Load()) // before the lane is read; see job.read
 	events := r.firstIfWithdrawn(l)
 	if events == nil {
 		return
@@ -59,7 +59,7 @@ func (r *relay) withdraw(l *Lane) {
 	switch {
 	case l.sending != nil:
 		l.withdrawn = true
-		r.overtake(l, events, stamp)
+		r.overtake(l, events, ordinal)
 	case l.state.status == recordv1.Lane_PARKED || l.awaited():
 		if l.state.status != recordv1.Lane_PAUSED && len(l.changes) == 0 {
 			resume := &recordv1.LaneUpdate{Source: r.Name, Destination: events[0].GetDestination(), Change: &recordv1.LaneUpdate_Resume{Resume: true}}
@@ -72,7 +72,7 @@ func (r *relay) withdraw(l *Lane) {
 
 // overtake sends a copy of a withdrawn event beside the delivery in flight, which may wait for one of a sink's slots.
 // That delivery brings the result.
-func (r *relay) overtake(l *Lane, events []*recordv1.Row, stamp []byte) {
+func (r *relay) overtake(l *Lane, events []*recordv1.Row, ordinal []byte) {
 	stored, err := r.Store.Lane(r.Ref, l.to)
 	if err != nil || events[0].GetRequest().GetCommand() || stored.GetConfirmed() >= events[0].GetLaneSequence() || stored.GetStatus() != recordv1.Lane_ACTIVE {
 		return
@@ -80,7 +80,7 @@ func (r *relay) overtake(l *Lane, events []*recordv1.Row, stamp []byte) {
 	if r.sender.checkDirect(r.Leadership, events[0]) != nil {
 		return
 	}
-	req := &nodev1.DeliverRequest{Rows: withOpening(events, stored), Stamp: stamp}
+	req := &nodev1.DeliverRequest{Rows: withOpening(events, stored), Stamp: ordinal}
 	r.sender.system.Go(func() {
 		ctx, cancel := context.WithTimeout(r.Leadership.Context(), r.cfg.SendTimeout)
 		defer cancel()

@@ -4,7 +4,7 @@
  * mark after the source has told it so. The network keeps every message that was ever sent, and may
  * deliver it at any time, any number of times. There is no clock: a lane is always idle enough.
  *
- * A stamp is a term and a tick; here it is one number. Commits are atomic, as writ.pml shows, and
+ * An ordinal is a term and a tick; here it is one number. Commits are atomic, as writ.pml shows, and
  * purge.pml shows that fences survive a split.
  *
  * -D switches a safeguard off; spin must then find a violation:
@@ -23,7 +23,7 @@
 byte emitted, acked, sequence, last, tick, early;
 bool exists;
 
-/* The network. Event e has the position row[e], and sent[e] has a bit for each stamp that a copy of
+/* The network. Event e has the position row[e], and sent[e] has a bit for each ordinal that a copy of
    it has. asked has a bit for each position that the destination has asked about, and answer[f] is
    the position in the answer with the fence f. */
 byte row[EVENTS + 1], sent[EVENTS + 1], asked, answer[TICKS + 1];

@@ -3,7 +3,7 @@
  * lane, which is purged and begins again from 1. The network keeps every message that was ever
  * sent, and may deliver it at any time, any number of times.
  *
- * A stamp is a term and a tick; here it is one number. A pass may be abandoned at any step, as when
+ * An ordinal is a term and a tick; here it is one number. A pass may be abandoned at any step, as when
  * the leader changes. Commits are atomic, as writ.pml shows.
  *
  * -D switches a safeguard off; spin must then find a violation:
@@ -27,10 +27,10 @@ byte emitted, numbered, confirmed, first; /* row n of the lane is event first + 
 bool closing;
 byte tick, next, fence, seen; /* a pass reads what is confirmed, and then takes a tick as its fence */
 bool removed;           /* the destination has answered this pass */
-byte splitAt;           /* the first stamp of the child, or 0 */
+byte splitAt;           /* the first ordinal of the child, or 0 */
 #define ofChild(s) (splitAt > 0 && (s) >= splitAt)
 
-/* The network: row[e] is the lane sequence of event e, and sent[e] has a bit for each stamp that
+/* The network: row[e] is the lane sequence of event e, and sent[e] has a bit for each ordinal that
    a copy of it has. request[f] is the lane sequence in the request with the fence f. */
 byte row[EVENTS + 1], sent[EVENTS + 1], request[TICKS + 1];
 
@@ -75,7 +75,7 @@ active proctype source() {
 end:	do
 	:: d_step { emitted < EVENTS && takesRows -> emitted++; numbered++; row[emitted] = numbered }
 	:: d_step { confirmed < numbered -> sent[waiting] = sent[waiting] | (1 << tick) }
-	:: d_step { /* the answer to a delivery with the present stamp */
+	:: d_step { /* the answer to a delivery with the present ordinal */
 		confirmed < numbered && (sent[waiting] >> tick) & 1 && admits(tick) && mark > confirmed ->
 		assert(times[waiting] == 1); /* nothing is confirmed that was not applied */
 		confirmed++

@@ -235,7 +235,7 @@ func OwnerOf(c *auth.Credentials, id auth.Identity) Owner {
 }
 
 // Conn is a connection that counts toward the limits of a [Connections]. A nil Conn represents a call from
-// within the process. On a nil Conn, the methods Begin, End, Context, Claim and ClaimForWebhooks do nothing.
+// within the process. On a nil Conn, the methods Begin, End, Context, Assign and AssignToWebhooks do nothing.
 type Conn struct {
 	net.Conn
 	set    *Connections
@@ -303,17 +303,17 @@ func (c *Conn) idle(now time.Time) time.Duration {
 // Anonymous reports whether no call on the connection has shown a credential yet.
 func (c *Conn) Anonymous() bool { return c != nil && !c.identified.Load() }
 
-// Claim assigns the connection to the first caller who authenticates on it. It returns OVERLOADED if the
+// Assign assigns the connection to the first caller who authenticates on it. It returns OVERLOADED if the
 // limits leave no space for the connection.
-func (c *Conn) Claim(id auth.Identity) error {
+func (c *Conn) Assign(id auth.Identity) error {
 	if !c.Anonymous() {
 		return nil
 	}
-	return c.ClaimFor(OwnerOf(c.set.credentials, id))
+	return c.AssignTo(OwnerOf(c.set.credentials, id))
 }
 
-// ClaimForWebhooks assigns the connection to the pseudo-tenant of webhook senders, who have no token.
-func (c *Conn) ClaimForWebhooks() {
+// AssignToWebhooks assigns the connection to the pseudo-tenant of webhook senders, who have no token.
+func (c *Conn) AssignToWebhooks() {
 	if c.Anonymous() {
 		_ = c.Identify(Owner{Tenant: webhookSenders}) // on an error the connection stays anonymous
 	}
@@ -322,9 +322,9 @@ func (c *Conn) ClaimForWebhooks() {
 // webhookSenders is the pseudo-tenant of webhook senders. No real tenant's name begins with a space.
 const webhookSenders = " webhooks"
 
-// ClaimFor assigns an anonymous connection to an owner, as [Conn.Identify] does. If that fails, it also
+// AssignTo assigns an anonymous connection to an owner, as [Conn.Identify] does. If that fails, it also
 // increments ConnectionStats.Refused.
-func (c *Conn) ClaimFor(who Owner) error {
+func (c *Conn) AssignTo(who Owner) error {
 	err := c.Identify(who)
 	if err != nil {
 		c.set.mu.Lock()

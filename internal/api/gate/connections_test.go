@@ -52,7 +52,7 @@ func TestAnonymousConnectionsGiveWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		set, accept := newConnections(t, 4)
 		node, client := accept(), accept()
-		if node.ClaimFor(Owner{Node: true}) != nil || client.ClaimFor(Owner{Tenant: "acme"}) != nil {
+		if node.AssignTo(Owner{Node: true}) != nil || client.AssignTo(Owner{Tenant: "acme"}) != nil {
 			t.Fatal("refused on an empty node")
 		}
 		oldest := accept()
@@ -83,7 +83,7 @@ func TestConnectionsAtTheLimit(t *testing.T) {
 		open := func(who Owner) (all []*Conn) {
 			for {
 				c := accept()
-				if err := c.ClaimFor(who); err != nil {
+				if err := c.AssignTo(who); err != nil {
 					if model.ReasonOf(err) != model.Overloaded {
 						t.Error(err)
 					}
@@ -95,7 +95,7 @@ func TestConnectionsAtTheLimit(t *testing.T) {
 			}
 		}
 		acme, beta, operators := open(Owner{Tenant: "acme"}), open(Owner{Tenant: "beta"}), open(Owner{Tenant: "acme", Operator: true})
-		if len(acme) != 6 || len(beta) != 2 || len(operators) != operatorReserve || accept().ClaimFor(Owner{Node: true}) != nil {
+		if len(acme) != 6 || len(beta) != 2 || len(operators) != operatorReserve || accept().AssignTo(Owner{Node: true}) != nil {
 			t.Fatalf("acme got %d connections, beta %d, operators %d; %+v", len(acme), len(beta), len(operators), set.Stats())
 		}
 		beta[0].End()

@@ -315,7 +315,7 @@ func (a *Gate) EnterSized(tenant string, bytes int64) (leave func(), err error) 
 	return a.take(charge{tenant: tenant, bytes: min(bytes, a.maxBytes)})
 }
 
-// Reserve claims the memory that is needed to decode a request, or returns an error if it is not available.
+// Reserve sets aside the memory that is needed to decode a request, or returns an error if it is not available.
 // The decoded call must still be admitted separately.
 func (a *Gate) Reserve(tenant string, bytes int) (leave func(), err error) {
 	if int64(bytes) > a.maxBytes { // no retry would help

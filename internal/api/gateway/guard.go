@@ -94,7 +94,7 @@ func (g guard) hold(ctx context.Context, method string) (*gate.Conn, error) {
 		if refusal != nil {
 			return nil, nil //nolint:nilerr,nilnil // see above
 		}
-		if err := conn.ClaimFor(who); err != nil {
+		if err := conn.AssignTo(who); err != nil {
 			return nil, err
 		}
 	}

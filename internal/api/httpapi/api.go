@@ -141,7 +141,7 @@ func (a *API) authenticate(w http.ResponseWriter, r *http.Request) (context.Cont
 		w.Header().Set("WWW-Authenticate", "Bearer")
 		return ctx, id, err
 	}
-	if err = connOf(r).Claim(id); err != nil {
+	if err = connOf(r).Assign(id); err != nil {
 		w.Header().Set("Connection", "close")
 	}
 	return ctx, id, err

@@ -17,7 +17,7 @@ func (a *API) console(w http.ResponseWriter, r *http.Request, p Port) {
 			// If the request has a valid token, attribute the connection to that caller, for the connection
 			// limits. A missing token is not an error here: the page itself needs none, and the console
 			// checks the token when the page requests data.
-			err = connOf(r).Claim(id)
+			err = connOf(r).Assign(id)
 		}
 		if err == nil {
 			a.cfg.Console.ServeHTTP(w, r)

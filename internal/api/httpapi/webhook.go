@@ -24,7 +24,7 @@ func (a *API) serveWebhook(w http.ResponseWriter, r *http.Request, receiver Rece
 		served = true
 		err := a.webhook(w, r, receiver, source)
 		if err == nil { // its signature was valid
-			connOf(r).ClaimForWebhooks()
+			connOf(r).AssignToWebhooks()
 		}
 		return err
 	})

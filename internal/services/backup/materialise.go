@@ -315,7 +315,7 @@ func (r *rebuild) checkSource(end *nodev1.AuditLane) error {
 	r.content.Lanes++
 	from, to := model.RefOf(end.GetSource()), model.RefOf(end.GetDestination())
 	mark, err := r.stores[r.owners.Locate(to)].Applied(to, from)
-	if err == nil && verify.Claimed(end, mark.GetLaneSequence()) > mark.GetLaneSequence() {
+	if err == nil && verify.Required(end, mark.GetLaneSequence()) > mark.GetLaneSequence() {
 		err = fmt.Errorf("lane %q → %q is confirmed up to %d, but applied only up to %d", from, to, end.GetConfirmed(), mark.GetLaneSequence())
 	}
 	return err

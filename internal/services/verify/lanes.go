@@ -109,7 +109,7 @@ func (p *pass) unsettled(lanes []persistence.LaneState, marks []persistence.Mark
 }
 
 // compare takes the ends of lanes in the shard being audited, and looks up the other end of each. It records
-// a finding if the other end is behind the position that [Claimed] requires. If one shard does not answer,
+// a finding if the other end is behind the position that [Required] returns. If one shard does not answer,
 // compare still asks the others.
 func (p *pass) compare(ctx context.Context, here map[laneEnd]*nodev1.AuditLane) (failed error) {
 	shards, asked := p.cluster.Map(), map[question][]persistence.LaneName{}
@@ -119,10 +119,10 @@ func (p *pass) compare(ctx context.Context, here map[laneEnd]*nodev1.AuditLane) 
 	}
 	for q, all := range asked {
 		for names := range slices.Chunk(all, maxLookup) {
-			claimed, there, err := p.ask(ctx, shards.Tree(), q, names, here)
+			required, there, err := p.ask(ctx, shards.Tree(), q, names, here)
 			if err != nil && p.requested != nil && failed == nil {
 				err = duringElection(ctx, func() (err error) {
-					claimed, there, err = p.ask(ctx, shards.Tree(), q, names, here)
+					required, there, err = p.ask(ctx, shards.Tree(), q, names, here)
 					return err
 				})
 			}
@@ -132,7 +132,7 @@ func (p *pass) compare(ctx context.Context, here map[laneEnd]*nodev1.AuditLane) 
 			}
 			for _, name := range names {
 				end := laneEnd{name, q.class}
-				p.recordEnd(end, claimed[name], here[end].GetBase(), there[name])
+				p.recordEnd(end, required[name], here[end].GetBase(), there[name])
 			}
 			p.cost += time.Duration(len(names)) * laneCost
 		}
@@ -149,17 +149,17 @@ type question struct {
 
 // ask returns the position that the remote end of each lane must have reached, and those ends.
 func (p *pass) ask(ctx context.Context, tree sharding.Tree, q question, names []persistence.LaneName, here map[laneEnd]*nodev1.AuditLane) (
-	claimed map[persistence.LaneName]uint64, there map[persistence.LaneName]*nodev1.AuditLane, err error,
+	required map[persistence.LaneName]uint64, there map[persistence.LaneName]*nodev1.AuditLane, err error,
 ) {
 	there, err = p.lookUpOwners(ctx, tree, q.remote, q.class, names)
 	if err != nil {
 		return nil, nil, err
 	}
-	claimed = make(map[persistence.LaneName]uint64, len(names))
+	required = make(map[persistence.LaneName]uint64, len(names))
 	var behind []persistence.LaneName
 	for _, name := range names {
-		claimed[name] = Claimed(here[laneEnd{name, q.class}], there[name].GetApplied())
-		if claimed[name] > max(there[name].GetApplied(), there[name].GetNumbered()) {
+		required[name] = Required(here[laneEnd{name, q.class}], there[name].GetApplied())
+		if required[name] > max(there[name].GetApplied(), there[name].GetNumbered()) {
 			behind = append(behind, name)
 		}
 	}
@@ -174,12 +174,12 @@ func (p *pass) ask(ctx context.Context, tree sharding.Tree, q question, names []
 		return nil, nil, err
 	}
 	for name, end := range again {
-		claimed[name] = min(claimed[name], Claimed(end, there[name].GetApplied()))
-		if q.class == Lost && end.GetBase() >= claimed[name] { // the lane was removed and then recreated
-			claimed[name] = 0
+		required[name] = min(required[name], Required(end, there[name].GetApplied()))
+		if q.class == Lost && end.GetBase() >= required[name] { // the lane was removed and then recreated
+			required[name] = 0
 		}
 	}
-	return claimed, there, nil
+	return required, there, nil
 }
 
 // other returns the entity at the other end of the lane.
@@ -213,13 +213,13 @@ func (p *pass) lookUpOwners(ctx context.Context, tree sharding.Tree, shard uint3
 	return ends, nil
 }
 
-// Claimed takes one end of a lane, and returns the position that the other end must have reached. An emitter
+// Required takes one end of a lane, and returns the position that the other end must have reached. An emitter
 // expects its acknowledged events to have been applied, and a destination expects its applied events to have
 // been emitted.
 //
 // The parameter "applied" is the destination's applied mark, or 0 if it has none. If the mark is missing and
-// the lane is being removed, Claimed returns 0, because a removal deletes the mark before the lane.
-func Claimed(end *nodev1.AuditLane, applied uint64) uint64 {
+// the lane is being removed, Required returns 0, because a removal deletes the mark before the lane.
+func Required(end *nodev1.AuditLane, applied uint64) uint64 {
 	if end.GetClosing() && applied == 0 {
 		return 0
 	}

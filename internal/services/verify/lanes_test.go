@@ -37,10 +37,10 @@ func TestAMissingMarkIsComparedWithTheLeadersLane(t *testing.T) {
 		"recreated": {&nodev1.AuditLane{Base: 3, Numbered: 5, Confirmed: 4}, 0},
 	} {
 		p := &pass{Auditor: &Auditor{cluster: leaders{emitter: tt.lane}}}
-		claimed, _, err := p.ask(t.Context(), sharding.Unsplit(1).Tree(), question{class: Lost}, []persistence.LaneName{name},
+		required, _, err := p.ask(t.Context(), sharding.Unsplit(1).Tree(), question{class: Lost}, []persistence.LaneName{name},
 			map[laneEnd]*nodev1.AuditLane{{name, Lost}: read})
-		if err != nil || claimed[name] != tt.lost {
-			t.Errorf("%s: %d events count as lost, want %d: %v", now, claimed[name], tt.lost, err)
+		if err != nil || required[name] != tt.lost {
+			t.Errorf("%s: %d events count as lost, want %d: %v", now, required[name], tt.lost, err)
 		}
 	}
 }

@@ -36,7 +36,7 @@ func (x *explainer) consequences(ctx context.Context, ref *recordv1.Ref, k *reco
 		case record.KeyClaim:
 		case record.OrdinaryTimer, record.Schedule, record.PostponedRequest:
 			timers++
-			timer := x.found.add("It has led to timer %q of %s, which sends %s at %s.", t.GetName(), adminclient.NameOf(t.GetEntity()), t.GetTimer().GetMessage().GetType(), stamp(time.Unix(0, t.GetTimer().GetDue())))
+			timer := x.found.add("It has led to timer %q of %s, which sends %s at %s.", t.GetName(), adminclient.NameOf(t.GetEntity()), t.GetTimer().GetMessage().GetType(), formatTime(time.Unix(0, t.GetTimer().GetDue())))
 			addTimerProblem(timer, t)
 		}
 	}

@@ -82,9 +82,9 @@ func (p printer) findings(depth int, list []*finding) {
 // ago formats a time, and how long ago it was.
 func ago(unixNano int64) string {
 	at := time.Unix(0, unixNano)
-	return fmt.Sprintf("%s (%v ago)", stamp(at), time.Since(at).Round(time.Millisecond))
+	return fmt.Sprintf("%s (%v ago)", formatTime(at), time.Since(at).Round(time.Millisecond))
 }
 
-func stamp(at time.Time) string { return at.UTC().Format("2006-01-02T15:04:05.000Z") }
+func formatTime(at time.Time) string { return at.UTC().Format("2006-01-02T15:04:05.000Z") }
 
 func events(n uint64) string { return textutil.Count(n, "event") }

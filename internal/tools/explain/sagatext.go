@@ -44,7 +44,7 @@ func (s *Saga) Print(out io.Writer) {
 		p.line(0, "Saga %s of %s (%s) was %s after %v.", s.ID, s.Entity, about, s.State, s.UpdatedAt.Sub(s.BeganAt).Round(time.Millisecond))
 	}
 	for _, step := range s.Steps {
-		p.line(1, "%d. %s, at %s%s", step.Number, step.Name, stamp(step.At), step.text())
+		p.line(1, "%d. %s, at %s%s", step.Number, step.Name, formatTime(step.At), step.text())
 		for _, r := range step.Requests {
 			if r.Irreversible {
 				p.sagaCall("Irreversible: ", r.SagaCall)
@@ -71,7 +71,7 @@ func (s *Saga) Print(out io.Writer) {
 		p.line(0, "The latest error is: %s", s.Reason)
 	}
 	if !s.Deadline.IsZero() {
-		p.line(0, "Its deadline is %s.", stamp(s.Deadline))
+		p.line(0, "Its deadline is %s.", formatTime(s.Deadline))
 	}
 	if s.Advice != "" {
 		p.line(0, "%s", s.Advice)
@@ -81,7 +81,7 @@ func (s *Saga) Print(out io.Writer) {
 func (s SagaStep) text() string {
 	text := map[string]string{"sleep": ": sleep", "wait": ": wait for a signal to step " + s.Then, "finish": ": finish", "reject": ": reject"}[s.Action]
 	if !s.Until.IsZero() {
-		text += " until " + stamp(s.Until)
+		text += " until " + formatTime(s.Until)
 	}
 	if s.Signal != nil {
 		text += "; got " + s.Signal.text()
@@ -93,7 +93,7 @@ func (s SagaStep) text() string {
 }
 
 func (s *SagaSignal) text() string {
-	return strings.TrimSpace(s.Type+" "+brief(s.Message)) + " at " + stamp(s.At)
+	return strings.TrimSpace(s.Type+" "+brief(s.Message)) + " at " + formatTime(s.At)
 }
 
 func brief(json []byte) string {
@@ -115,9 +115,9 @@ func (p printer) sagaCall(role string, c SagaCall) {
 	case c.State == "open":
 		state += " since " + ago(c.SentAt.UnixNano())
 	case !c.RetryAt.IsZero():
-		state += " until " + stamp(c.RetryAt)
+		state += " until " + formatTime(c.RetryAt)
 	case !c.SentAt.IsZero() && !c.AnsweredAt.IsZero():
-		state += fmt.Sprintf(" at %s, after %v", stamp(c.AnsweredAt), c.AnsweredAt.Sub(c.SentAt).Round(time.Millisecond))
+		state += fmt.Sprintf(" at %s, after %v", formatTime(c.AnsweredAt), c.AnsweredAt.Sub(c.SentAt).Round(time.Millisecond))
 	}
 	if c.Number != 0 {
 		what += fmt.Sprintf(" (call %d)", c.Number)

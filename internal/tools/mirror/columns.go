@@ -229,7 +229,7 @@ func (a alteration) convert(ctx context.Context, name string, to sqlType) (conve
 // "state_" if their own name is taken. Other columns get the suffix "_old" if theirs is.
 func chooseNames(columns []column, taken map[string]bool) []string {
 	names := make([]string, len(columns))
-	claim := func(i int, name string) {
+	assign := func(i int, name string) {
 		name = shorten(name)
 		if names[i] == "" && !taken[name] {
 			names[i], taken[name] = name, true
@@ -239,14 +239,14 @@ func chooseNames(columns []column, taken map[string]bool) []string {
 		left = false
 		for i, c := range columns {
 			if !c.Removed && !c.Former {
-				claim(i, prefix+c.Field)
+				assign(i, prefix+c.Field)
 				left = left || names[i] == ""
 			}
 		}
 	}
 	for i, c := range columns {
 		for name := c.Name; names[i] == ""; name += "_old" {
-			claim(i, name)
+			assign(i, name)
 		}
 	}
 	return names

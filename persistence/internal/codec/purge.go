@@ -7,8 +7,8 @@ import (
 	"writ/persistence/internal/wire"
 )
 
-// Every delivery of events carries a stamp (its sender's epoch, term and counter), which orders it among the
-// sender's deliveries. A fence is the lowest stamp with which a delivery may begin a new lane. The fence
+// Every delivery of events carries an ordinal (its sender's epoch, term and counter), which orders it among the
+// sender's deliveries. A fence is the lowest ordinal with which a delivery may begin a new lane. The fence
 // rejects late duplicates after the lane's applied mark was purged.
 //
 // Each stored fence applies to the emitters in one range of entity hashes. Its key holds the last hash of the
@@ -17,7 +17,7 @@ import (
 // emitter's or the destination's shard splits.
 
 // NoFence is the value that is stored for a hash range of emitters that has no purge fence, so that any of
-// their deliveries may begin a lane. It sorts before every delivery stamp.
+// their deliveries may begin a lane. It sorts before every delivery ordinal.
 const NoFence = "\x00"
 
 // FenceKey returns the storage key of a purge fence (see PurgeFence). Each fence applies to the emitters in
@@ -50,8 +50,8 @@ const (
 	// PurgeDestination is a key prefix. It is followed by the name of a kind or a sink. The value is a
 	// DestinationTotals.
 	PurgeDestination = "c"
-	// PurgeFence is the prefix of the keys that FenceKey builds. The value is a fence: the lowest stamp with
-	// which a delivery may begin a lane. A delivery with a lower stamp may be a late duplicate for a lane
+	// PurgeFence is the prefix of the keys that FenceKey builds. The value is a fence: the lowest ordinal with
+	// which a delivery may begin a lane. A delivery with a lower ordinal may be a late duplicate for a lane
 	// whose applied mark was removed.
 	PurgeFence = "f"
 	// PurgeFloor is a key prefix that is followed by a tenant and a kind. The value is the highest event

@@ -7,10 +7,10 @@ import (
 	"writ/sharding"
 )
 
-// raiseFence raises the purge fence to the given stamp, for all emitters whose hash is in the given range. A
-// fence that is already higher stays unchanged. A delivery whose stamp is below its emitter's fence cannot
+// raiseFence raises the purge fence to the given ordinal, for all emitters whose hash is in the given range. A
+// fence that is already higher stays unchanged. A delivery whose ordinal is below its emitter's fence cannot
 // begin a lane, which stops late copies of events after their applied mark has been purged.
-func (sm *Machine) raiseFence(sources sharding.Range, stamp []byte) {
+func (sm *Machine) raiseFence(sources sharding.Range, ordinal []byte) {
 	v := sm.view
 	endStep := func(hash uint64) {
 		if !v.Get(codec.PurgeBucket, codec.FenceKey(hash)).Exists() {
@@ -24,11 +24,11 @@ func (sm *Machine) raiseFence(sources sharding.Range, stamp []byte) {
 	var lower []string // collected first, because a write invalidates the cursor
 	c, last := v.Cursor(codec.PurgeBucket, codec.PurgeFence), codec.FenceKey(sources.Last)
 	for ok := c.Seek(codec.FenceKey(sources.First)); ok && c.Key() <= last; ok = c.Next() {
-		if bytes.Compare(c.Value(), stamp) < 0 {
+		if bytes.Compare(c.Value(), ordinal) < 0 {
 			lower = append(lower, c.Key())
 		}
 	}
 	for _, key := range lower {
-		sm.setPurge(key, codec.Clone(stamp))
+		sm.setPurge(key, codec.Clone(ordinal))
 	}
 }

@@ -149,7 +149,7 @@ func (sm *Machine) closeLane(key string, acked uint64) {
 
 // removeMark deletes the applied mark of a lane that is being closed. Without the mark, a late duplicate of a
 // delivery would look like the start of a new lane. removeMark therefore raises the fence, which is the
-// lowest stamp that a delivery needs to start a lane.
+// lowest ordinal that a delivery needs to start a lane.
 func (sm *Machine) removeMark(key string, r *logentry.Purge) error {
 	old := sm.view.Get(codec.AppliedBucket, key)
 	mark, err := codec.ParseMark(old.Value)

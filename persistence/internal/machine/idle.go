@@ -101,7 +101,7 @@ func (sm *Machine) countRemovedMarks(last logentry.IdleLane, events uint64) {
 
 // removeIdleMarks removes the applied marks of lanes that their emitters have removed. Once a lane's mark is
 // gone, a late duplicate of its events could look like the start of a new lane. To reject such duplicates,
-// removeIdleMarks also raises the purge fence, which is the lowest stamp that a delivery needs to begin a
+// removeIdleMarks also raises the purge fence, which is the lowest ordinal that a delivery needs to begin a
 // lane.
 func (sm *Machine) removeIdleMarks(r *logentry.Purge) error {
 	if bytes.Compare(r.Fence, []byte(codec.NoFence)) <= 0 || r.RemovedThrough < 0 {

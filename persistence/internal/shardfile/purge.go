@@ -26,7 +26,7 @@ func (v *View) SequenceFloor(stateKey string) uint64 {
 }
 
 // FenceAt returns a copy of the purge fence that applies to the emitter with the given hash, or codec.NoFence
-// if there is none. A delivery cannot begin a lane if its stamp, a logical timestamp, is below the fence.
+// if there is none. A delivery cannot begin a lane if its ordinal is below the fence.
 func (v *View) FenceAt(hash uint64) []byte {
 	if c := v.Cursor(codec.PurgeBucket, codec.PurgeFence); c.Seek(codec.FenceKey(hash)) {
 		return bytes.Clone(c.Value())

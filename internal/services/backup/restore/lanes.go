@@ -142,7 +142,7 @@ func (all stores) reconcile(ctx context.Context, store persistence.Orphan, r *Re
 		}
 		applied, confirmed := mark.GetLaneSequence(), end.GetConfirmed()
 		r.addWaiting(name.Destination.Kind, end.GetNumbered()-min(max(applied, confirmed), end.GetNumbered()))
-		if err != nil || verify.Claimed(end, applied) <= applied {
+		if err != nil || verify.Required(end, applied) <= applied {
 			return cmp.Or(err, ctx.Err())
 		}
 		applied = max(applied, end.GetBase()) // the lane's events start after its base position
