@@ -67,6 +67,39 @@ func (t timeline) ranBeside(s peerStamp) bool {
 	return !t.lacks(s) && run != 0 && s.Run != 0 && run != s.Run
 }
 
+// history pairs a node's own timeline with the latest stamp that the other node remembers of it.
+type history struct {
+	timeline
+	witnessed peerStamp
+}
+
+// verdict is the result of comparing two nodes' stamps.
+type verdict int
+
+const (
+	sharedHistory verdict = iota
+	// selfIsOlder and peerIsOlder mean that only this one lacks a stamp, so its directory is an older copy.
+	selfIsOlder
+	peerIsOlder
+	// forkedHistory means that a copy and its original have both run, and neither node can tell which is the copy.
+	forkedHistory
+)
+
+// compareStamps judges the histories of this node and of a peer. If peer is nil, only this node's is checked.
+func compareStamps(self history, peer *history) verdict {
+	selfLacks := self.lacks(self.witnessed)
+	peerLacks := peer != nil && peer.lacks(peer.witnessed)
+	switch {
+	case selfLacks && peerLacks, self.ranBeside(self.witnessed), peer != nil && peer.ranBeside(peer.witnessed):
+		return forkedHistory
+	case peerLacks:
+		return peerIsOlder
+	case selfLacks:
+		return selfIsOlder
+	}
+	return sharedHistory
+}
+
 // selfReport is what a node tells a peer about its directory, along with the stamps.
 type selfReport struct {
 	timeline
