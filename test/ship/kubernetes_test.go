@@ -95,4 +95,7 @@ func TestKubernetes(t *testing.T) {
 		run(t, `kubectl delete statefulset writ --cascade=foreground; use_claim pruned; upgrade --no-hooks
 			await sh -c 'kubectl logs writ-0 | grep "no initial node has data"'`)
 	})
+	step("an installation forms one", func(t *testing.T) {
+		run(t, `helm uninstall writ --cascade foreground --wait; bucket fourth; upgrade; writ cluster nodes`, "formed cluster", "zone-2")
+	})
 }
