@@ -7,10 +7,10 @@
 //
 // The gateway guarantees the following:
 //
-//   - Every error that a service returns is a gRPC status made by package grpcerr.
+//   - Every error that a service returns is a gRPC status made by package rpc.
 //   - The tenant of a call is the token's own, or one that the token may name.
 //   - Each method needs the permission that package auth lists for it. Unlisted methods are denied.
-//   - A call that exceeds a limit of package apilimits is not executed.
+//   - A call that exceeds a limit of package rpc is not executed.
 //
 // Kinds and ids must be UTF-8, because gRPC refuses other protobuf strings before a service sees them. A
 // binary idempotency key goes into idempotency_key_bytes or the metadata idempotency-key-bin.

@@ -56,14 +56,14 @@ func kindParameterSchema(def *model.Definition, name string) object {
 	}
 }
 
-// schemaOf returns the OpenAPI schema of t, which is one of the types in package catalogjson. Fields of type
+// schemaOf returns the OpenAPI schema of t, which is one of the types in package stored. Fields of type
 // `any` hold entity states or events. Their schema is given by the parameter "state".
 func schemaOf(t reflect.Type, state object) object {
 	if plain, ok := map[string]object{
 		"string": typed("string"), "bool": typed("boolean"), "float64": typed("number"), "uint64": formatted("integer", "int64"),
 		"[]uint8": formatted("string", "byte"), "time.Time": formatted("string", "date-time"), "interface {}": state,
-		"catalogjson.Message": typed("object"),
-		"map[string]string":   {"type": "object", "additionalProperties": typed("string")},
+		"stored.Message":    typed("object"),
+		"map[string]string": {"type": "object", "additionalProperties": typed("string")},
 	}[t.String()]; ok {
 		return plain
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // placedShards returns the shard map according to the meta state. During a split, this map still lists the
-// parent, whereas the routing table may already list the children. Callers need the parent: package shardwalk
+// parent, whereas the routing table may already list the children. Callers need the parent: route.Descend
 // waits for the children to be ready only if it reaches them through their parent.
 func (s *Server) placedShards() (sharding.Map, error) {
 	shards, err := shardmap.Of(s.MetaState())
