@@ -13,5 +13,5 @@ lint:
     - ENUM_VALUE_PREFIX
     - ENUM_ZERO_VALUE_SUFFIX
 breaking:
-  # Stored data and nodes of the last release depend on the wire format. "make compat" also checks the JSON of writ.v1.
+  # Stored data and nodes of the last release depend on the wire format. "scripts/stage/compat" also checks the JSON of writ.v1.
   use: [WIRE]

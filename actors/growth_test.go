@@ -15,7 +15,7 @@ import (
 )
 
 // What a command costs from the runtime's entry to the store, without network and log, and how
-// that grows. "make bench-compare" fails if the allocations of these benchmarks rise.
+// that grows. "make bench STAGES=bench-compare" fails if the allocations of these benchmarks rise.
 
 // costWorld has the settings of a node.
 func costWorld(tb testing.TB, kinds ...entity.Definer) *world {

@@ -136,11 +136,11 @@ func (l *hotLoad) send(key string) {
 // delay, its queue is bounded, memory stays flat, calls whose caller has left are
 // not begun, and others go on. Others are measured by turns without and with that
 // load, so that what grows meanwhile counts in both, and the median pair of turns
-// counts. It needs a calm machine: "make timing" runs it. That others wait for nothing is
+// counts. It needs a calm machine: "scripts/stage/timing" runs it. That others wait for nothing is
 // seen in virtual time, by the test of this name in test/sim.
 func TestHotEntity(t *testing.T) {
 	if !testutil.Timed() {
-		t.Skip("it measures, on a calm machine: make timing")
+		t.Skip("it measures, on a calm machine: scripts/stage/timing")
 	}
 	const command, turns, turn, most = 2 * time.Millisecond, 120, time.Second, 2.0 // two minutes of the load
 	var ran atomic.Int64

@@ -115,7 +115,7 @@ func (p *poisoned) drain(n int, bad bool) time.Duration {
 // parked, or wait, with their reason, and go on in order when the cause is fixed.
 // Virtual time tells whether the good lanes wait for anything, on any machine.
 //
-// In "make timing" it measures the work as well, on a quiet machine: runs come in pairs,
+// In "scripts/stage/timing" it measures the work as well, on a quiet machine: runs come in pairs,
 // without and with the bad lanes, and the median pair counts.
 func TestPoisonCostsOthersNothing(t *testing.T) {
 	if testutil.Timed() {

@@ -13,10 +13,11 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [ci-tests, ci-faults, ci-checks]
+        stages: [ci-tests, ci-faults, ci-checks]
     uses: ./.github/workflows/make.yml
     with:
-      target: ${{ matrix.target }}
+      target: ci
+      stages: ${{ matrix.stages }}
 
   # Nobody has run this job yet, so its failure blocks nothing. It has the commands with which a developer begins.
   laptop:

@@ -4,6 +4,7 @@ on:
   workflow_call:
     inputs:
       target: {type: string, required: true}
+      stages: {type: string, default: ""}
       minutes: {type: number, default: 90}
 
 permissions:
@@ -35,7 +36,8 @@ jobs:
             ~/.cache/go-build
             ~/.cache/writ-tools
             dist/lint-cache
-          key: ${{ inputs.target }}-${{ hashFiles('**/go.sum', 'scripts/versions', 'scripts/python/requirements.txt', 'scripts/node/package-lock.json', 'test/combined/overlay/go-version') }}
-      - run: .ci/run "$TARGET"
+          key: ${{ inputs.stages || inputs.target }}-${{ hashFiles('**/go.sum', 'scripts/versions', 'scripts/python/requirements.txt', 'scripts/node/package-lock.json', 'test/combined/overlay/go-version') }}
+      - run: .ci/run "$TARGET" STAGES="$SELECTED"
         env:
           TARGET: ${{ inputs.target }}
+          SELECTED: ${{ inputs.stages }}

@@ -13,8 +13,8 @@ import (
 const SuitesVariable = "WRIT_SUITES"
 
 // SuitesWanted reports whether the long suites should run: because of [SuitesVariable], or because tests were chosen by name.
-// Otherwise it says how to run the suite of a target of make.
-func SuitesWanted(target string) bool {
+// Otherwise it names the command that runs the suite.
+func SuitesWanted(command string) bool {
 	if !flag.Parsed() {
 		flag.Parse()
 	}
@@ -32,13 +32,13 @@ func SuitesWanted(target string) bool {
 		defer func() { _ = terminal.Close() }()
 		out = terminal
 	}
-	_, _ = fmt.Fprintf(out, "left out a long suite: run it with \"make %s\", or set %s=1; test/README.md lists all suites\n", target, SuitesVariable)
+	_, _ = fmt.Fprintf(out, "left out a long suite: run it with %q, or set %s=1; test/README.md lists all suites\n", command, SuitesVariable)
 	return false
 }
 
 // RunSuite runs a package's tests if they are [SuitesWanted].
-func RunSuite(m *testing.M, target string) int {
-	if !SuitesWanted(target) {
+func RunSuite(m *testing.M, command string) int {
+	if !SuitesWanted(command) {
 		_ = flag.Set("test.run", "^$") // so that Go reports "no tests to run"
 	}
 	return m.Run()

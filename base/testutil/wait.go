@@ -88,7 +88,7 @@ type FinalError struct{ Err error }
 func (e *FinalError) Error() string { return e.Err.Error() }
 
 // Timed reports whether tests may fail for taking too much wall-clock time. That is the case if WRIT_TIMING
-// is set, as it is by "make timing", a nightly stage that has the machine to itself.
+// is set, as it is by "scripts/stage/timing", a nightly stage that has the machine to itself.
 func Timed() bool { return os.Getenv("WRIT_TIMING") != "" }
 
 // AtMost logs how long something took. If it took longer than the limit, and timing checks are enabled (see

@@ -1,4 +1,4 @@
-# "make manifests" generates this file from deploy/helm/writ. Change it with a kustomize patch.
+# "make generate" generates this file from deploy/helm/writ. Change it with a kustomize patch.
 # This Deployment makes backups, and archives the log between them for point-in-time restore.
 # It gets only the public half of the backup key.
 apiVersion: apps/v1

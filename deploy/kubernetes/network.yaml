@@ -1,4 +1,4 @@
-# "make manifests" generates this file from deploy/helm/writ. Change it with a kustomize patch.
+# "make generate" generates this file from deploy/helm/writ. Change it with a kustomize patch.
 # This policy has an effect only if the cluster's network plugin enforces network policies.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

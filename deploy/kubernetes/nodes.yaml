@@ -1,4 +1,4 @@
-# "make manifests" generates this file from deploy/helm/writ. Change it with a kustomize patch.
+# "make generate" generates this file from deploy/helm/writ. Change it with a kustomize patch.
 # A shard has three replicas, however many nodes there are.
 apiVersion: policy/v1
 kind: PodDisruptionBudget

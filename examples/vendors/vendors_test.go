@@ -32,7 +32,7 @@ func TestGoRecipe(t *testing.T) {
 func TestOtherRecipes(t *testing.T) {
 	dir := os.Getenv("WRIT_RECIPES")
 	if dir == "" {
-		t.Skip(`SKIP: needs the vendors' libraries, which "make test-ecosystem" installs`)
+		t.Skip(`SKIP: needs the vendors' libraries, which "scripts/stage/test-ecosystem" installs`)
 	}
 	for _, command := range []string{
 		"python attempt.py stripe", "python attempt.py openai", "python attempt.py aws",

@@ -42,7 +42,7 @@ func TestMain(m *testing.M) {
 		lanStandIn()
 		return
 	}
-	os.Exit(testutil.RunSuite(m, "chaos"))
+	os.Exit(testutil.RunSuite(m, "make chaos"))
 }
 
 // beside is for a test that waits until something happens, however long that takes: it

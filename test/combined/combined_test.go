@@ -91,9 +91,9 @@ func needOverlay(t *testing.T) {
 	t.Helper()
 	switch {
 	case os.Getenv(seedsVariable)+os.Getenv(durationVariable) == "":
-		t.Skip("it needs a binary of its own: \"make combined\" runs it")
+		t.Skip("it needs a binary of its own: \"scripts/stage/combined\" runs it")
 	case simulation.current == nil:
-		t.Fatal("this binary lacks the changes of test/combined/overlay: use \"make combined\"")
+		t.Fatal("this binary lacks the changes of test/combined/overlay: use \"scripts/stage/combined\"")
 	}
 }
 
@@ -154,7 +154,7 @@ func testSeed(t *testing.T, seed uint64) result {
 		return first
 	}
 	short := shorten(t, first, number(t, shortenVariable, cmp.Or(os.Getenv(shortenVariable), "8")))
-	t.Errorf("seed %d:\n%s\n\n%d actions lead to the first violation:\n%s\n\nRerun with: make combined %s=%d %s=%s"+
+	t.Errorf("seed %d:\n%s\n\n%d actions lead to the first violation:\n%s\n\nRerun with: %s=%d %s=%s scripts/stage/combined"+
 		"\n\nThe output of that run:\n%s", seed, strings.Join(first.violations, "\n"), len(short.plan.steps),
 		strings.Join(linesWith(stepMark, short.output), "\n"), seedsVariable, seed, stepsVariable, short.plan.list(), short.output)
 	return first

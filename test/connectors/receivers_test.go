@@ -49,7 +49,7 @@ var receivers = map[string]func(t *testing.T, next func() answerFault) receiver{
 func needBuiltServers(t *testing.T) {
 	t.Helper()
 	if os.Getenv("WRIT_LONG") == "" {
-		t.Skip(`only with WRIT_LONG=1, after "make tools-servers"`)
+		t.Skip(`only with WRIT_LONG=1, after "scripts/install-tool versitygw"`)
 	}
 }
 

@@ -134,7 +134,7 @@ func (b *tab) checkAccessibility(name string) {
 	if !b.page.MustEval(`() => "axe" in window`).Bool() {
 		source, err := os.ReadFile("../../bin/npm-tests/node_modules/axe-core/axe.min.js")
 		if err != nil {
-			b.t.Fatalf(`%v: run "make console"`, err)
+			b.t.Fatalf(`%v: run "scripts/stage/console"`, err)
 		}
 		must(proto.RuntimeEvaluate{Expression: string(source)}.Call(b.page))
 	}

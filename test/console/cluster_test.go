@@ -57,7 +57,7 @@ func start(t *testing.T, size int, flags ...string) []node {
 func startNamed(t *testing.T, name string, size int, flags ...string) (nodes []node) {
 	t.Helper()
 	if os.Getenv("WRIT_NODE") == "" {
-		t.Fatal(`WRIT_NODE must name the program: run "make console"`)
+		t.Fatal(`WRIT_NODE must name the program: run "scripts/stage/console"`)
 	}
 	cluster, err := process.StartCluster(t.Context(), name, size, process.Node{
 		Binary: os.Getenv("WRIT_NODE"), Flags: append([]string{"--shards", "4", "--gossip-key", "MDEyMzQ1Njc4OWFiY2RlZg=="}, flags...),

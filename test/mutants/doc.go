@@ -1,5 +1,5 @@
 // Package mutants checks that the tests can fail. A mutant is a deliberate bug that disables one
-// safeguard. `make mutants` enables each mutant in turn, and requires a named test to fail for the
+// safeguard. `scripts/stage/mutants` enables each mutant in turn, and requires a named test to fail for the
 // expected reason.
 //
 // Each mutant is a file in testdata:

@@ -8,10 +8,10 @@ import (
 )
 
 // marker separates the written part of a reference page from the generated part that follows it.
-const marker = "<!-- \"make reference\" generates the rest of this page from the code. Do not edit it. -->\n\n"
+const marker = "<!-- \"make generate\" generates the rest of this page from the code. Do not edit it. -->\n\n"
 
 // Generated fails the test unless the generated part of the page at path is text. If the variable
-// WRIT_REFERENCE is "write", as under "make reference", it rewrites that part instead.
+// WRIT_REFERENCE is "write", as under "make generate", it rewrites that part instead.
 func Generated(t *testing.T, path, text string) {
 	t.Helper()
 	page, err := os.ReadFile(path)
@@ -24,7 +24,7 @@ func Generated(t *testing.T, path, text string) {
 		t.Fatalf("%s lacks the line %s", path, marker)
 	case generated == text:
 	case os.Getenv("WRIT_REFERENCE") != "write":
-		t.Errorf("%s is stale: run \"make reference\", and commit the result", path)
+		t.Errorf("%s is stale: run \"make generate\", and commit the result", path)
 	default:
 		if err := os.WriteFile(path, []byte(written+marker+text), 0o644); err != nil {
 			t.Fatal(err)

@@ -20,7 +20,7 @@ import (
 
 // Every block of commands on the pages works as typed, in the page's order.
 func TestPages(t *testing.T) {
-	if !testutil.SuitesWanted("pages") {
+	if !testutil.SuitesWanted("make pages") {
 		t.Skip(`run it with "make pages"`)
 	}
 	if err := chaos.LANTools(); err != nil {

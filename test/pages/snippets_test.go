@@ -9,7 +9,7 @@ import (
 	"writ/test/pages"
 )
 
-// Every snippet equals its source. Under "make snippets", the test rewrites the pages instead.
+// Every snippet equals its source. Under "make generate", the test rewrites the pages instead.
 func TestSnippetsMatchTheirSources(t *testing.T) {
 	walkPages(t, func(page, text string) {
 		path := filepath.Join(root, page)
@@ -20,7 +20,7 @@ func TestSnippetsMatchTheirSources(t *testing.T) {
 		switch {
 		case filled == text:
 		case os.Getenv("WRIT_REFERENCE") != "write":
-			t.Errorf("a snippet of %s differs from its source: run \"make snippets\", and commit the result", page)
+			t.Errorf("a snippet of %s differs from its source: run \"make generate\", and commit the result", page)
 		default:
 			if err := os.WriteFile(path, []byte(filled), 0o644); err != nil {
 				t.Fatal(err)

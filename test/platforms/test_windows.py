@@ -1,4 +1,4 @@
-"""Follows the Python tutorial and operates "writ dev" under Wine. "make wine" runs these tests."""
+"""Follows the Python tutorial and operates "writ dev" under Wine. "scripts/stage/wine" runs these tests."""
 
 import json
 import re

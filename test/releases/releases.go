@@ -1,7 +1,7 @@
 // Package releases lists the releases of Writ, and builds them from the repository's history.
 //
 // Its test opens a data directory and a backup of every release. Each release wrote its own archive in
-// testdata, together with what it answered about that data. "make fixtures" writes the archive of a new
+// testdata, together with what it answered about that data. "make generate STAGES=fixtures" writes the archive of a new
 // release. Never replace an archive to make the test pass: users have the same data.
 package releases
 

@@ -17,7 +17,7 @@ import (
 func TestJava(t *testing.T) {
 	const tools, protos = "../../bin/grpc-java/", "../../sdk/jvm/proto"
 	if _, err := os.Stat(tools); err != nil || testing.Short() {
-		t.Skip(`slow, and needs grpc-java: run "make tools-interop"`)
+		t.Skip(`slow, and needs grpc-java: run "scripts/install-tool grpc-java"`)
 	}
 	t.Parallel()
 	run := func(args ...string) string { return processtest.Run(t, process.Command{Args: args}) }

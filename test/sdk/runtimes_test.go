@@ -70,7 +70,7 @@ func tool(t *testing.T, name string) string {
 		path, err = exec.LookPath(name)
 	}
 	if err != nil {
-		t.Skipf(`SKIP: %s is not installed; see "make tools-libraries"`, name)
+		t.Skipf(`SKIP: %s is not installed; run "scripts/install-tool python nodejs npm-tests"`, name)
 	}
 	return path
 }

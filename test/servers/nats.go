@@ -18,7 +18,7 @@ func NATSWith(t T, config string) string {
 // addresses. JetStream is available once they have elected a leader.
 func NATSCluster(t T, config string) (addrs []string) {
 	t.Helper()
-	const install = `run "make tools-servers"`
+	const install = `run "scripts/install-tool nats-server"`
 	path := program(t, "nats-server", install, "../../bin")
 	if version, _ := exec.Command(path, "-v").Output(); !strings.Contains(string(version), "v2.10.") {
 		t.Skipf("NATS 2.10 is not installed: %s", install)

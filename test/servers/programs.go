@@ -28,7 +28,7 @@ func NATS(t T) string {
 // MinIO starts an S3 server with one bucket, for the key [User] and [Password]. It returns the address.
 func MinIO(t T, bucket string) (addr string) {
 	t.Helper()
-	path, dir := program(t, "minio", `run "make tools-interop"`, "../../bin"), directory(t)
+	path, dir := program(t, "minio", `run "scripts/install-tool minio"`, "../../bin"), directory(t)
 	data := filepath.Join(dir, "data")
 	must(t, os.MkdirAll(filepath.Join(data, bucket), 0o755))
 	addr = "127.0.0.1:" + freePort(t)
@@ -50,7 +50,7 @@ func MinIO(t T, bucket string) (addr string) {
 // the address, and the directory whose files are the objects of the bucket.
 func S3(t T, bucket string) (addr, objects string) {
 	t.Helper()
-	path, dir := program(t, "versitygw", `run "make tools-servers"`, "../../bin"), directory(t)
+	path, dir := program(t, "versitygw", `run "scripts/install-tool versitygw"`, "../../bin"), directory(t)
 	objects = filepath.Join(dir, bucket)
 	must(t, os.Mkdir(objects, 0o755))
 	addr = "127.0.0.1:" + freePort(t)

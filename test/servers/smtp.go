@@ -41,7 +41,7 @@ func SMTPOffering(t T, mechanism string) *Mailbox {
 
 func startSMTP(t T, certificate, mechanisms string) *Mailbox {
 	t.Helper()
-	const install = `run "make tools-python"`
+	const install = `run "scripts/install-tool python"`
 	python := program(t, "python3", install)
 	if exec.Command(python, "-c", "import aiosmtpd").Run() != nil {
 		t.Skipf("aiosmtpd is not installed: %s", install)

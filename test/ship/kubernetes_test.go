@@ -15,7 +15,7 @@ type operator struct {
 func newOperator(t *testing.T) operator {
 	t.Helper()
 	if os.Getenv("KUBE") == "" {
-		t.Skip("SKIP: no Kubernetes:", cmp.Or(os.Getenv("KUBE_MISSING"), `"make kubernetes" starts one`))
+		t.Skip("SKIP: no Kubernetes:", cmp.Or(os.Getenv("KUBE_MISSING"), `"scripts/stage/kubernetes" starts one`))
 	}
 	return operator{t, newShell(t)}
 }

@@ -10,7 +10,7 @@ import (
 // Three machines go through "On machines" in docs/operate/install.md, and then through reboots and power cuts.
 func TestMachines(t *testing.T) {
 	if os.Getenv("MACHINES") == "" {
-		t.Skip("SKIP: no machines:", cmp.Or(os.Getenv("MACHINES_MISSING"), `"make machines" starts them`))
+		t.Skip("SKIP: no machines:", cmp.Or(os.Getenv("MACHINES_MISSING"), `"scripts/stage/machines" starts them`))
 	}
 	sh := newShell(t)
 	run := func(t *testing.T, script string, wanted ...string) string {

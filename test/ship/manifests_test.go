@@ -34,7 +34,7 @@ func decode(text string) (runtime.Object, error) {
 
 type manifests []runtime.Object
 
-// helm runs the binary that "make tools-helm" installs. Each of values is a "name=value" for --set.
+// helm runs the binary that "scripts/install-tool helm" installs. Each of values is a "name=value" for --set.
 func helm(args []string, values ...string) (string, error) {
 	for _, value := range values {
 		args = append(args, "--set", value)
@@ -142,7 +142,7 @@ func TestChartLints(t *testing.T) {
 func TestPlainManifestsAreCurrent(t *testing.T) {
 	t.Parallel()
 	newShell(t).run(t, `"$TREE/scripts/manifests" "$TREE/bin/helm" .
-		diff -r -x kustomization.yaml -x rollout . "$TREE/deploy/kubernetes" || { echo 'run "make manifests"'; exit 1; }`)
+		diff -r -x kustomization.yaml -x rollout . "$TREE/deploy/kubernetes" || { echo 'run "make generate"'; exit 1; }`)
 }
 
 func TestChartTakesEveryValue(t *testing.T) {
@@ -279,7 +279,7 @@ func TestChartCarriesTheAlertRules(t *testing.T) {
 	check(t, yaml.Unmarshal(source, &want))
 	check(t, yaml.Unmarshal([]byte(text), &got))
 	if got["kind"] != "PrometheusRule" || !reflect.DeepEqual(got["spec"], want) {
-		t.Errorf("the chart has other rules; run \"make manifests\":\n%s", text)
+		t.Errorf("the chart has other rules; run \"make generate\":\n%s", text)
 	}
 	need(t, "promtool")
 	newShell(t).run(t, `"$TREE/bin/helm" template writ "$TREE/deploy/helm/writ" -n shop --kube-version 1.35.0 --set monitoring.alerts=true -s templates/verify-alert.yaml |

@@ -36,7 +36,7 @@ var errEnded = entity.Errorf(entity.OutcomeUnknown, "the process has ended")
 func TestMain(m *testing.M) {
 	cmap.SHARD_COUNT = 1
 	debug.SetGCPercent(400)
-	os.Exit(testutil.RunSuite(m, "sim"))
+	os.Exit(testutil.RunSuite(m, "scripts/stage/sim"))
 }
 
 // TestSeeds runs SIM_SEEDS worlds (default 20) from SIM_FIRST on until one fails, or

@@ -187,7 +187,7 @@ func shortRetention(k kafkaRig) {
 func nightly(t *testing.T) {
 	t.Helper()
 	if os.Getenv("WRIT_LONG") == "" {
-		t.Skip(`runs in "make long"`)
+		t.Skip(`runs in "scripts/stage/long"`)
 	}
 }
 

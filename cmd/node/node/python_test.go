@@ -14,7 +14,7 @@ func TestPythonExample(t *testing.T) {
 	}
 	t.Parallel()
 	if exec.CommandContext(t.Context(), "python3", "-c", "import grpc_tools").Run() != nil {
-		t.Skip(`grpcio-tools is not installed: run "make tools-python"`)
+		t.Skip(`grpcio-tools is not installed: run "scripts/install-tool python"`)
 	}
 	code := t.TempDir()
 	protoc := exec.CommandContext(t.Context(), "python3", "-m", "grpc_tools.protoc", "-I", "../../../proto", "--python_out="+code, "--grpc_python_out="+code,

@@ -1,4 +1,4 @@
-# "make manifests" generates this file from deploy/helm/writ. Change it with a kustomize patch.
+# "make generate" generates this file from deploy/helm/writ. Change it with a kustomize patch.
 # The StatefulSet later uses this claim for its first node, because of its name.
 apiVersion: v1
 kind: PersistentVolumeClaim

@@ -2,7 +2,7 @@
  * The protocol of Writ, for spin: commands of one source entity, its lane to one
  * destination entity, two nodes that fight for the source's shard, two
  * activations of the destination of which one may be superseded, and an operator
- * who restores the source's shard from a backup. `make model` checks it; README.md
+ * who restores the source's shard from a backup. `scripts/stage/model` checks it; README.md
  * says what is checked and what is left out.
  *
  * Raft is taken as given: one durable state per shard, which records reach one

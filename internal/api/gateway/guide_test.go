@@ -48,7 +48,7 @@ func goGuide(t *testing.T, address string, authority certs.Pair) {
 func pythonGuide(t *testing.T, address string, authority certs.Pair) {
 	t.Helper()
 	if exec.CommandContext(t.Context(), "python3", "-c", "import grpc_tools").Run() != nil {
-		t.Skip(`grpcio-tools is not installed: run "make tools-python"`)
+		t.Skip(`grpcio-tools is not installed: run "scripts/install-tool python"`)
 	}
 	stubs := t.TempDir()
 	must(t, os.WriteFile(filepath.Join(stubs, "ca.crt"), []byte(authority.Cert), 0o600))

@@ -269,7 +269,7 @@ func TestSlowReaderHoldsUpNobodyElse(t *testing.T) {
 }
 
 // BenchmarkSubmit is a command through the Go client and the gateways, to a host that
-// does nothing. "make bench-compare" fails if its allocations grow.
+// does nothing. "make bench STAGES=bench-compare" fails if its allocations grow.
 func BenchmarkSubmit(b *testing.B) {
 	for _, path := range []struct{ name, node, way string }{{"unary", "n1", unary}, {"stream", "n1", direct}, {"forwarded", "n2", forwarded}} {
 		b.Run(path.name, func(b *testing.B) {

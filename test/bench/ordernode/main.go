@@ -1,4 +1,4 @@
-// Command ordernode runs the order of examples/sagas for "make peers", which compares it with DBOS:
+// Command ordernode runs the order of examples/sagas for "make bench STAGES=peers", which compares it with DBOS:
 //
 //	ordernode SUBCOMMAND…    is the writ binary with the order compiled in, whose sinks can use the http connector
 //	ordernode worker VENDOR  is the guide's worker, with the order and its sink functions

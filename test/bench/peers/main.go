@@ -1,6 +1,6 @@
 // Command peers measures Writ in turns with what one would build instead: a gRPC service
 // on PostgreSQL, Redis, etcd, NATS JetStream or a bare log, and a saga on DBOS or Restate. It prints the
-// tables of docs/reference/performance.md. Run it with "make peers", on Linux and on a quiet machine.
+// tables of docs/reference/performance.md. Run it with "make bench STAGES=peers", on Linux and on a quiet machine.
 // "peers -versions" compares with the last release. "peers aged" measures old data instead, and has options of its own.
 //
 // It is a module of its own, so that Writ does not depend on the servers linked in here.

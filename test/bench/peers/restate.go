@@ -16,7 +16,7 @@ import (
 	"writ/internal/tools/process"
 )
 
-// These name the rows of "make peers-restate", together with a language.
+// These name the rows of "make bench STAGES=peers-restate", together with a language.
 const (
 	besideRestate = "Writ, "
 	onRestate     = "Restate, "
@@ -24,7 +24,7 @@ const (
 	inCluster     = ", " + onThreeNodes
 )
 
-// language has both systems' programs for the order. The Makefile installs and builds them.
+// language has both systems' programs for the order. The stage installs and builds them.
 type language struct {
 	name    string
 	runtime []string // the command that runs the worker, unless it is a binary

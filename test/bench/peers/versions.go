@@ -15,7 +15,7 @@ import (
 	"writ/base/syncutil"
 )
 
-// These name the rows of "make peers-versions".
+// These name the rows of "make bench STAGES=peers-versions".
 const (
 	onThreeNodes  = "three nodes"
 	onOneNode     = "one node"

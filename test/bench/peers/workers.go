@@ -8,7 +8,7 @@ import (
 	"writ/internal/tools/process"
 )
 
-// These name the rows of "make peers-workers", whose program is test/bench/workerbench.
+// These name the rows of "make bench STAGES=peers-workers", whose program is test/bench/workerbench.
 const (
 	compiledKind = "compiled kind"
 	goWorker     = "Go worker"

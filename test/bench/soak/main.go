@@ -2,7 +2,7 @@
 // tens of millions of remembered keys and a memory limit. It prints each figure beside its target,
 // exits with status 1 if one is missed, and draws plots.
 //
-// Run it with "make soak" on a quiet Linux machine with Docker. SOAK=-h lists the options.
+// Run it with "make bench STAGES=soak" on a quiet Linux machine with Docker. SOAK=-h lists the options.
 package main
 
 import (

@@ -50,7 +50,7 @@ func withNode(ctx context.Context, o options, experiment func(*node) ([]result, 
 		return nil, err
 	}
 	if _, err := exec.LookPath(n.writ); err != nil { // Docker would create a directory of that name
-		return nil, fmt.Errorf("%w: run \"make soak\", or name the binary with -writ or -release", err)
+		return nil, fmt.Errorf("%w: run \"make bench STAGES=soak\", or name the binary with -writ or -release", err)
 	}
 	if n.root, err = os.MkdirTemp(o.dir, "writ-soak-"); err != nil {
 		return nil, err

@@ -1,4 +1,4 @@
-// Command workerbench is the program that "make peers-workers" measures. It has the account of "writ bench"
+// Command workerbench is the program that "make bench STAGES=peers-workers" measures. It has the account of "writ bench"
 // compiled in, or leaves it to a worker, so that the two can be compared:
 //
 //	workerbench compiled|remote small|large SUBCOMMAND…   is the writ binary, with or without the account

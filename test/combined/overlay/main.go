@@ -51,7 +51,7 @@ func generate(args []string) (string, error) {
 		return "", errors.New("give a directory for the files")
 	}
 	if want := strings.TrimSpace(goVersion); runtime.Version() != want || runtime.GOOS != "linux" {
-		return "", fmt.Errorf("it needs %s on Linux, and this is %s on %s: \"make combined\" selects that release of Go", want, runtime.Version(), runtime.GOOS)
+		return "", fmt.Errorf("it needs %s on Linux, and this is %s on %s: \"scripts/stage/combined\" selects that release of Go", want, runtime.Version(), runtime.GOOS)
 	}
 	goRoot, err := exec.Command("go", "env", "GOROOT").Output()
 	if err != nil {

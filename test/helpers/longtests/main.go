@@ -1,5 +1,5 @@
-// Longtests finds the tests that have a long form, for "make long", or with -timed those that judge wall-clock time, for
-// "make timing". For each of the given directories that has some, it prints a pattern for -run and the directory.
+// Longtests finds the tests that have a long form, for "scripts/stage/long", or with -timed those that judge wall-clock time, for
+// "scripts/stage/timing". For each of the given directories that has some, it prints a pattern for -run and the directory.
 package main
 
 import (

@@ -1,4 +1,4 @@
-// One entry of the manual's runbook. "make reference" copies that page to runbook.txt.
+// One entry of the manual's runbook. "make generate" copies that page to runbook.txt.
 import {h, heading} from "./parts.js";
 
 // inline draws the Markdown that the runbook uses. Its links lead into the manual, so they name their page.
