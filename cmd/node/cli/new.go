@@ -18,7 +18,7 @@ type newCommand struct {
 	Update bool   `help:"Replace an existing project's copy of Writ's library and manual with this version, and move the old library into .writ-backup. A Go project gets it from the clone or git URL that --writ names."`
 	Lang   string `default:"go" enum:"go,python,typescript" help:"Language of the project: go, python or typescript."`
 	Module string `type:"word" placeholder:"PATH" help:"Path of the Go module. Default: example.com/NAME."`
-	Writ   string `type:"word" placeholder:"SOURCE" help:"Where the project imports Writ from: the directory of a clone, [https://]HOST/PATH@VERSION, or a file://, ssh:// or git@ URL with an optional @VERSION, from which the project gets a copy. Default: the release that this binary was installed from, or a copy of the clone that contains it or the current directory."`
+	Writ   string `type:"word" placeholder:"SOURCE" help:"Where the project imports Writ from: the directory of a clone, [https://]HOST/PATH@VERSION, or an ssh://, git@ or file:// URL with an optional @VERSION. From a file:// URL, the project gets a copy. Default: the release that this binary was installed from, or a copy of the clone that contains it or the current directory."`
 	NoTidy bool   `help:"Do not run \"go mod tidy\". It is needed only if Writ comes from a host, and downloads the project's dependencies."`
 	JSON   bool   `name:"json" help:"Print one JSON object."`
 }
@@ -72,7 +72,11 @@ func (c *newCommand) Run(ctx context.Context, std streams) error {
 		_, err = fmt.Fprintf(std.out, "Wrote the project into \"%s\". Its README.md shows how to put writ on your path. In that directory, run:\n\n%s", project.Dir, firstSteps(c.Lang))
 		return err
 	}
-	fmt.Fprintf(std.out, "Wrote %s into \"%s\". See its README.md. In that directory, run:\n\n", project.Module, project.Dir)
+	fmt.Fprintf(std.out, "Wrote %s into \"%s\". See its README.md. ", project.Module, project.Dir)
+	if len(project.Setup) > 0 {
+		fmt.Fprintf(std.out, "To let Go fetch Writ, run this once on each machine, and keep what GOPRIVATE already lists:\n\n  %s\n\n", strings.Join(project.Setup, "\n  "))
+	}
+	fmt.Fprint(std.out, "In that directory, run:\n\n")
 	if project.Tidy {
 		fmt.Fprintln(std.out, "  go mod tidy")
 	}

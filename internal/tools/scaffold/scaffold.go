@@ -34,10 +34,13 @@ type Project struct {
 	Files  []string `json:"files"`
 	// Tidy says that "go mod tidy" must fetch Writ before the project builds.
 	Tidy bool `json:"needs_tidy"`
+	// Setup lists the commands after which Go can fetch Writ from its git repository.
+	Setup []string `json:"setup,omitempty"`
 
-	texts  tree
-	writ   tree // the content of copyDir, or nil
-	manual tree
+	texts      tree
+	writ       tree // the content of copyDir, or nil
+	manual     tree
+	repository *repository // may be nil
 }
 
 // Plan validates the arguments and prepares a project without writing anything. The project is named after
@@ -57,8 +60,11 @@ func Plan(ctx context.Context, dir, module, writ string) (*Project, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.Tidy = from.sums == ""
-	if from.files != nil && !from.inPlace {
+	p.Tidy, p.repository = from.sums == "" || from.repository != nil, from.repository
+	if p.repository != nil {
+		p.Setup = p.repository.setup()
+	}
+	if from.replacement == ownCopy {
 		if p.writ, err = goLibrary(from.files); err != nil {
 			return nil, err
 		}
@@ -111,6 +117,13 @@ func (p *Project) Write() error {
 func (p *Project) RunTidy(ctx context.Context, log io.Writer) error {
 	tidy := exec.CommandContext(ctx, "go", "mod", "tidy")
 	tidy.Dir, tidy.Stdout, tidy.Stderr = p.Dir, log, log
+	if p.repository != nil {
+		env, err := p.repository.environment(ctx)
+		if err != nil {
+			return err
+		}
+		tidy.Env = append(tidy.Environ(), env...)
+	}
 	err := tidy.Run()
 	p.Tidy = err != nil
 	return err

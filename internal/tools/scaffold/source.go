@@ -30,9 +30,12 @@ type source struct {
 	requirements, sums string
 	// files is the source tree, or nil for a module.
 	files fs.FS
-	// inPlace means that the project uses the tree where it is, instead of a copy.
-	inPlace bool
+	// repository is where Go fetches the replacement, or nil.
+	repository *repository
 }
+
+// ownCopy is the replacement in a project that has a copy of the source tree.
+const ownCopy = `"./` + copyDir + `"`
 
 // ownModule returns the path of Writ's own Go module: "writ", or the path under which it was released.
 func ownModule() string { return strings.TrimSuffix(reflect.TypeFor[source]().PkgPath(), ownPackage) }
@@ -44,7 +47,6 @@ func findSource(ctx context.Context, location string) (source, error) {
 	if s, ok := sourceIn(os.DirFS(location)); ok {
 		dir, err := filepath.Abs(location)
 		s.replacement = strconv.Quote(dir)
-		s.inPlace = true
 		return s, err
 	}
 	if url := gitURL.FindStringSubmatch(location); url != nil {
@@ -94,13 +96,17 @@ func sourceIn(files fs.FS) (s source, ok bool) {
 		return source{}, false
 	}
 	return source{
-		module: string(name[1]), version: "v0.0.0", replacement: strconv.Quote("./" + copyDir), files: files,
+		module: string(name[1]), version: "v0.0.0", replacement: ownCopy, files: files,
 		requirements: moduleLine.ReplaceAllString(string(mod), ""), sums: string(sums),
 	}, true
 }
 
 func (s source) goMod(module string) string {
 	text := fmt.Sprintf("module %s\n\n%s\nrequire %s %s\n\ntool %[3]s/cmd/protogen\n", module, s.requirements, s.module, s.version)
+	if s.repository != nil {
+		text += "\n// To let Go fetch Writ, run these commands once on each machine, or commit the result of \"go mod vendor\":\n//\t" +
+			strings.Join(s.repository.setup(), "\n//\t")
+	}
 	if s.replacement != "" {
 		text += fmt.Sprintf("\nreplace %s => %s\n", s.module, s.replacement)
 	}
