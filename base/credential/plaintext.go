@@ -20,7 +20,7 @@ func IsLoopback(host string) bool {
 // Proxy is like [http.ProxyFromEnvironment], which would send "LOCALHOST" to the proxy although [IsLoopback] accepts it.
 func Proxy(req *http.Request) (*url.URL, error) {
 	if IsLoopback(req.URL.Hostname()) {
-		return nil, nil //nolint:nilnil // no proxy
+		return nil, nil
 	}
 	return http.ProxyFromEnvironment(req)
 }
