@@ -46,6 +46,33 @@ func AddCounts(a, b *sinkv1.Counts) *sinkv1.Counts {
 	}
 }
 
+// CheckLedger returns the invariant that a change of a ledger violates, or nil.
+func CheckLedger(before, after *sinkv1.Ledger) error {
+	pending, ended := after.GetPending(), after.GetEnded()
+	for i, call := range pending {
+		if slices.ContainsFunc(pending[:i], func(other *sinkv1.Call) bool { return sameEmitter(call, other) }) {
+			return fmt.Errorf("the emitter of %s has two pending calls", call.GetEventId())
+		}
+	}
+	settled := 0
+	for _, call := range ended {
+		if len(call.GetBody())+len(call.GetReply()) > 0 || hasReason(call) {
+			return fmt.Errorf("the ended call %s keeps a payload or a reason", call.GetEventId())
+		}
+		if wasSettled(call) {
+			settled++
+		}
+	}
+	if len(pending) > maxPending || settled > maxSettled || len(ended)-settled > maxEnded {
+		return fmt.Errorf("the ledger is over a limit: %d calls are pending, and %d have ended, of which %d were settled", len(pending), len(ended), settled)
+	}
+	was, is := before.GetCounts(), after.GetCounts()
+	if is.GetTaken() < was.GetTaken() || is.GetDeclined() < was.GetDeclined() || is.GetDiscarded() < was.GetDiscarded() || is.GetSkipped() < was.GetSkipped() {
+		return fmt.Errorf("the counts have decreased from {%v} to {%v}", was, is)
+	}
+	return nil
+}
+
 // draft is a modifiable copy of a ledger. It shares its calls with the original, so a call must be replaced
 // instead of modified.
 type draft struct{ *sinkv1.Ledger }

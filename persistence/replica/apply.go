@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"writ/base/invariants"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/transport"
 )
@@ -103,6 +104,9 @@ func (g *group) swapIn(r *received) error {
 	g.log.Installing(r.Index, g.machine.floor())
 	if err := g.machine.install(r.path, r.Snapshot); err != nil {
 		return fmt.Errorf("install the received file: %w", err)
+	}
+	if invariants.Enabled {
+		invariants.Check(g.logger, checkFloor(r.Index+1, g.machine.floor()))
 	}
 	g.log.Reset(r.Index)
 	g.members.Store(&r.Configuration)

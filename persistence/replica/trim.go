@@ -1,11 +1,13 @@
 package replica
 
 import (
+	"fmt"
 	"log/slog"
 	"math"
 	"math/rand/v2"
 	"time"
 
+	"writ/base/invariants"
 	"writ/base/syncutil"
 	"writ/persistence/consensus"
 )
@@ -55,7 +57,20 @@ func (g *group) trim(keep uint64) {
 		}
 	}
 	index := g.log.FirstNeeded(keep, g.machine.floor(), limit)
+	if invariants.Enabled {
+		first, _ := g.log.Bounds()
+		invariants.Check(g.logger, checkFloor(max(first, index), g.machine.floor()))
+	}
 	g.do(func(c *consensus.Core) { c.Trim(min(index, c.NeededByFollowers(limit))) })
+}
+
+// checkFloor returns an error if a log that begins at an index lacks entries that a restart would replay, because the
+// state machine has stored only those up to its floor.
+func checkFloor(first, floor uint64) error {
+	if first > floor+1 {
+		return fmt.Errorf("the log begins at %d, but the stored state ends at %d", first, floor)
+	}
+	return nil
 }
 
 // neededByFollowers asks the Raft core for [consensus.Core.NeededByFollowers].

@@ -17,6 +17,7 @@ import (
 	"writ/actors/client"
 	points "writ/base/fault"
 	"writ/base/heap"
+	"writ/base/invariants"
 	"writ/cmd/node/node"
 	"writ/test/helpers/secured"
 )
@@ -224,6 +225,9 @@ type nodeLog struct{ w *world }
 
 func (l nodeLog) Write(line []byte) (int, error) {
 	l.w.debugf("%s", line)
+	if bytes.Contains(line, []byte(invariants.Violated)) {
+		l.w.report(violated("a node keeps its own invariants", "%s", line))
+	}
 	if p := currentProcess(); p != nil && p.machine.onCopy {
 		return len(line), nil
 	}

@@ -123,7 +123,7 @@ func TestSimulationCatchesMutants(t *testing.T) {
 		t.Skip("SKIP: runs with WRIT_LONG=1 only")
 	}
 	all, overlay := selected(t)
-	binary := build(t, overlay, "test/sim")
+	binary := build(t, overlay, "test/sim", "invariants")
 	if output, err := simulate(t, binary, "", "SIM_SEEDS=40"); err != nil {
 		t.Fatalf("the simulation must pass without a mutant: %v\n%s", err, output)
 	}
@@ -173,7 +173,7 @@ func TestCombinedTestCatchesMutants(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	binary := build(t, strings.TrimSpace(string(extended)), "test/combined")
+	binary := build(t, strings.TrimSpace(string(extended)), "test/combined", "invariants")
 	combined := func(mutant string, seed int) (string, error) {
 		cmd := command(t.Context(), binary, "test/combined", mutant, "-test.run", "^TestCombined$")
 		cmd.Env = append(cmd.Env, fmt.Sprint("COMBINED_SEEDS=", seed), "COMBINED_SHORTEN=0", "COMBINED_REPEAT=0", "COMBINED_DURATION=")
@@ -217,10 +217,10 @@ func simulate(t *testing.T, binary, mutant string, env ...string) (string, error
 }
 
 // build compiles the test binary of a package with all mutants. None is enabled until it runs.
-func build(t *testing.T, overlay, dir string) string {
+func build(t *testing.T, overlay, dir string, tags ...string) string {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), "tests")
-	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-ldflags=-s -w", "-overlay", overlay, "-o", binary, "./"+dir)
+	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-tags="+strings.Join(tags, ","), "-ldflags=-s -w", "-overlay", overlay, "-o", binary, "./"+dir)
 	cmd.Dir = "../.."
 	if output, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("build the tests of %s: %v\n%s", dir, err, output)

@@ -11,11 +11,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"writ/actors"
+	"writ/base/invariants"
 	"writ/persistence"
 	"writ/persistence/consensus"
 )
@@ -54,6 +56,16 @@ func (n *node) path(shard int) string {
 	return filepath.Join(n.world.dir, fmt.Sprintf("n%d-s%d", n.number, shard))
 }
 
+// errorLog fails a world if one of its nodes logs that it has violated an invariant.
+type errorLog struct{ w *world }
+
+func (l errorLog) Write(line []byte) (int, error) {
+	if _, details, found := strings.Cut(string(line), invariants.Violated); found {
+		l.w.fail("%s:%s", invariants.Violated, strings.Trim(details, "\"\n"))
+	}
+	return len(line), nil
+}
+
 // start opens the files and starts the process.
 func (n *node) start() {
 	w := n.world
@@ -64,7 +76,7 @@ func (n *node) start() {
 	closed := make(chan struct{})
 	cfg := actors.Config{
 		Node: fmt.Sprint("n", n.number), Registry: w.registry, Map: w.meta, Transport: &transport{w, n.number},
-		Logger: slog.New(slog.DiscardHandler),
+		Logger: slog.New(slog.NewTextHandler(errorLog{w}, &slog.HandlerOptions{Level: slog.LevelError})),
 	}
 	w.settings.change(&cfg)
 	rt, err := actors.New(cfg)

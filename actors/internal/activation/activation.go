@@ -15,6 +15,7 @@ import (
 	"writ/actors/internal/purge"
 	"writ/actors/internal/relay"
 	"writ/actors/internal/timerqueue"
+	"writ/base/invariants"
 	"writ/base/model"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
@@ -194,6 +195,9 @@ func (a *activation) Receive(c actor.Context) {
 		}
 	}
 	a.scheduler.endMessage()
+	if invariants.Enabled && a.phase == active {
+		invariants.Check(a.cfg.Logger, a.checkProposals())
+	}
 	a.proposeShared()
 	a.memory.settle()
 	a.out.wakeRelay(c)

@@ -11,6 +11,7 @@ import (
 
 	"writ/actors/internal/config"
 	"writ/actors/internal/small"
+	"writ/base/invariants"
 	"writ/base/model"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -339,6 +340,9 @@ func (r *relay) grow(events []*recordv1.Row) {
 func (r *relay) step(l *Lane, fresh ...*recordv1.Row) {
 	if r.stopped() {
 		return
+	}
+	if invariants.Enabled {
+		invariants.Check(r.cfg.Logger, l.checkOrder())
 	}
 	if !l.busy && !l.quiescent() {
 		if !r.Backlog.enter(r.Ref, l) && !r.Backlog.enterReserve(r.Ref, l) {
