@@ -82,14 +82,14 @@ func (o *overlay) changeProduct() {
 
 	const activation = "actors/internal/activation"
 	o.declare(activation, `
-		import ("writ/base/record"; nodev1 "writ/proto/writ/node/v1"; recordv1 "writ/proto/writ/record/v1")
+		import ("writ/base/model"; nodev1 "writ/proto/writ/node/v1"; recordv1 "writ/proto/writ/record/v1")
 		//go:linkname storedSaga writ/test/combined.storedSaga
 		var storedSaga func(*recordv1.Timer, *recordv1.Commit, []*recordv1.Timer, *nodev1.Restore)
 		func (a *activation) showSagas(p *proposal) {
 			if storedSaga == nil || p.timers == nil { return }
 			for _, name := range p.timers.names {
 				timer := p.timers.byName[name]
-				if _, changed := p.timers.byName[timerrole.OpenSagaPrefix+timer.GetSaga().GetId()]; !changed { continue }
+				if _, changed := p.timers.byName[model.OpenSagaPrefix+timer.GetSaga().GetId()]; !changed { continue }
 				var replies []*recordv1.Timer
 				pending, _ := a.replies.all()
 				for _, r := range pending { replies = append(replies, r.timer) }
