@@ -85,19 +85,42 @@ def _check_timer(timer: wire.Timer) -> None:
     check_calendar(cron, timer["zone"])
 
 
+def amounts(result: wire.Result) -> dict[str, int]:
+    """Measures a result against the limits that an operator can set, by their names."""
+    events, entries = result.get("events", []), result.get("entries", [])
+    values = {(e["table"], e["key"]): len(e.get("value", {}).get("data", b"")) for e in entries}
+    timers = {change["name"]: change.get("set", {}) for change in result.get("timers", [])}
+    messages = [e["message"] for e in events] + [t.get("event") or t.get("command", {}) for t in timers.values()]
+    sizes = [len(message.get("data", b"")) for message in messages]
+    journal = sum(len(line.get("event", {}).get("data", b"")) for line in result.get("journal", []))
+    state, reply = len(result.get("state", b"")), len(result.get("reply", b""))
+    return {
+        "entities.State": max([state, *values.values()]),
+        "entities.Reply": reply,
+        "entities.Event": max(sizes, default=0),
+        "entities.Rows": len(events),
+        "entities.Timers": len(timers),
+        "entities.Entries": len(values),
+        "entities.Record": state + reply + journal + sum(sizes) + sum(values.values()),
+    }
+
+
 def exceeded_limit(result: wire.Result) -> str | None:
     """Describes the first of a node's default limits that a result exceeds."""
-    events, entries = result.get("events", []), result.get("entries", [])
-    for what, amount, limit in (
-        ("bytes of state", len(result.get("state", b"")), 4 << 20),
-        ("bytes of reply", len(result.get("reply", b"")), 4 << 20),
-        ("bytes in an event", max((len(e["message"]["data"]) for e in events), default=0), 4 << 20),
-        ("bytes in an id", max((len(e["to"]["id"].encode()) for e in events), default=0), 255),
-        ("bytes in a table's key", max((len(e["key"]) for e in entries if "value" in e), default=0), 1024),
-        ("events", len(events), 1000),
-        ("changed timers", len({change["name"] for change in result.get("timers", [])}), 1000),
-        ("changed table entries", len({(e["table"], e["key"]) for e in entries}), 10_000),
+    events, entries, measured = result.get("events", []), result.get("entries", []), amounts(result)
+    measured["entities.Name"] = max((len(e["to"]["id"].encode()) for e in events), default=0)
+    measured["of a table's key"] = max((len(e["key"]) for e in entries if "value" in e), default=0)
+    for what, name, limit in (
+        ("bytes of state or of a table's entry", "entities.State", 4 << 20),
+        ("bytes of reply", "entities.Reply", 4 << 20),
+        ("bytes in an event", "entities.Event", 4 << 20),
+        ("bytes in an id", "entities.Name", 255),
+        ("bytes in a table's key", "of a table's key", 1024),
+        ("events", "entities.Rows", 1000),
+        ("changed timers", "entities.Timers", 1000),
+        ("changed table entries", "entities.Entries", 10_000),
+        ("bytes of changes", "entities.Record", 12 << 20),
     ):
-        if amount > limit:
-            return f"the handler produced {amount} {what}, and a node's limit is {limit}"
+        if measured[name] > limit:
+            return f"the handler produced {measured[name]} {what}, and a node's limit is {limit} (limit {name})"
     return None

@@ -2,7 +2,8 @@
 
 import enum
 from bisect import bisect_left, insort
-from collections.abc import Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Literal, NamedTuple, NoReturn, Protocol
@@ -12,6 +13,7 @@ from ._codec import marshal_for
 from ._jsonfield import Purpose, Readings
 from ._rebuilt import marshal_over, note_overwrite, unmarshal_entry
 from ._schema import full_name
+from ._spans import END, Gaps, Pages
 
 Deadline = datetime | timedelta
 CatchUp = Literal["once", "skip", "all"]
@@ -155,6 +157,10 @@ def _text(what: str, value: str) -> str:
     return value
 
 
+def _key_of(entry: wire.Entry) -> bytes:
+    return entry.get("key", b"")
+
+
 class Context:
     """One call of a handler. Its changes commit together with the state, or not at all."""
 
@@ -168,6 +174,8 @@ class Context:
         self._package, self._task, self._step, self._stored = package, task, step, stored
         self._changes = dict(earlier)
         self._order: list[tuple[str, bytes]] | None = None  # the sorted keys of _changes, once a range needs them
+        self._pages: dict[str, Pages] = {}
+        self._gaps: defaultdict[str, Gaps] = defaultdict(Gaps)
         self._completed: set[str] = set()
         self._result: wire.Result = {}
         self._need: dict[str, object] | None = None
@@ -304,74 +312,77 @@ class Context:
         self._need = self._need or need
         raise Missing
 
-    def _first(self, table: str, start: bytes, end: bytes | None) -> tuple[bytes, wire.Packed] | None:
+    def _get(self, table: str, key: bytes) -> wire.Packed | None:
+        if (table, key) in self._changes:
+            return self._changes[table, key]
+        page = self._pages_of(table).at(key) or self._abort({"table": table, "from": key, "keys": [key]})
+        entries = page.get("entries", [])
+        index = bisect_left(entries, key, key=_key_of)
+        return entries[index]["value"] if index < len(entries) and _key_of(entries[index]) == key else None
+
+    def _first(self, table: str, start: bytes, end: bytes) -> tuple[bytes, wire.Packed] | None:
         """Returns the first entry with start <= key < end."""
-        while end is None or start < end:
-            if (table, start) in self._changes:
-                if value := self._changes[table, start]:
-                    return start, value
-                start += b"\0"
+        gaps, key = self._gaps[table], start
+        while (key := gaps.after(key)) < end:
+            if (table, key) in self._changes:
+                if value := self._changes[table, key]:
+                    return key, value
+                key += b"\0"
+                gaps.add(start, key)
                 continue
-            page = self._page(table, start)
+            page = self._pages_of(table).at(key) or self._abort({"table": table, "from": key})
             entries = page.get("entries", [])
-            index = bisect_left(entries, start, key=lambda entry: entry.get("key", b""))
-            following = entries[index].get("key", b"") if index < len(entries) else page.get("to")
-            if following == start:
-                return start, entries[index]["value"]
-            if end == start + b"\0":
-                break
-            if self._order is None:
-                self._order = sorted(self._changes)
-            at = bisect_left(self._order, (table, start))
-            changed = [self._order[at][1]] if at < len(self._order) and self._order[at][0] == table else []
-            if following is None and not changed:
-                break
-            start = min(changed if following is None else [following, *changed])
+            index = bisect_left(entries, key, key=_key_of)
+            following = _key_of(entries[index]) if index < len(entries) else page.get("to", END)
+            if following == key:
+                return key, entries[index]["value"]
+            order = self._changed_keys()
+            at = bisect_left(order, (table, key))
+            key = min(following, order[at][1]) if at < len(order) and order[at][0] == table else following
         return None
 
-    def _last(self, table: str, start: bytes, end: bytes | None) -> tuple[bytes, wire.Packed] | None:
+    def _last(self, table: str, start: bytes, end: bytes) -> tuple[bytes, wire.Packed] | None:
         """Returns the last entry with start <= key < end."""
-        while end is None or start < end:
-            page = self._page_before(table, start, end)
+        gaps, key = self._gaps[table], end
+        while start < (key := gaps.before(key)):
+            page = self._page_before(table, start, key)
             entries, floor = page.get("entries", []), max(start, page.get("from", b""))
-            index = len(entries) if end is None else bisect_left(entries, end, key=lambda entry: entry.get("key", b""))
-            if self._order is None:
-                self._order = sorted(self._changes)
-            at = bisect_left(self._order, (table + "\0", b"") if end is None else (table, end))
-            keys = [entries[index - 1].get("key", b"")] if index else []
-            keys += [self._order[at - 1][1]] if at and self._order[at - 1][0] == table else []
+            index, order = bisect_left(entries, key, key=_key_of), self._changed_keys()
+            at = bisect_left(order, (table, key))
+            keys = [_key_of(entries[index - 1])] if index else []
+            keys += [order[at - 1][1]] if at and order[at - 1][0] == table else []
             if not keys or max(keys) < floor:
-                end = floor
-            elif (table, end := max(keys)) not in self._changes:
-                return end, entries[index - 1]["value"]
-            elif value := self._changes[table, end]:
-                return end, value
+                key = floor
+            elif (table, key := max(keys)) not in self._changes:
+                return key, entries[index - 1]["value"]
+            elif value := self._changes[table, key]:
+                return key, value
+            else:
+                gaps.add(key, end)
         return None
 
-    def _page_before(self, table: str, start: bytes, end: bytes | None) -> wire.Page:
-        """Returns a page that covers the keys just below end."""
-        pages = [page for page in self._task.get("pages", []) if page["table"] == table]
-        for page in pages:
-            reaches = "to" not in page or end is not None and end <= page["to"]
-            if reaches and (end is None or page.get("from", b"") < end):
-                return page
-        for page in sorted(pages, key=lambda page: page.get("from", b"")):  # a node refuses a start that it has sent
-            if page.get("from", b"") <= start < page.get("to", b""):
-                start = page["to"]
-        self._abort({"table": table, "from": start, "reverse": True, **({} if end is None else {"to": end})})
+    def _changed_keys(self) -> list[tuple[str, bytes]]:
+        if self._order is None:
+            self._order = sorted(self._changes)
+        return self._order
 
-    def _page(self, table: str, key: bytes) -> wire.Page:
-        return self._loaded_page(table, key) or self._abort({"table": table, "from": key})
+    def _page_before(self, table: str, start: bytes, end: bytes) -> wire.Page:
+        """Returns a page that covers the keys just below end."""
+        pages = self._pages_of(table)
+        if page := pages.before(end):
+            return page
+        while page := pages.at(start):  # a node refuses a start that it has sent
+            start = page["to"]
+        self._abort({"table": table, "from": start, "reverse": True, **({} if end == END else {"to": end})})
+
+    def _pages_of(self, table: str) -> Pages:
+        if table not in self._pages:
+            self._pages[table] = Pages([page for page in self._task.get("pages", []) if page["table"] == table])
+        return self._pages[table]
 
     def _is_loaded(self, table: str, key: bytes) -> bool:
         """Reports whether an entry can be read without asking the node."""
-        return (table, key) in self._changes or self._loaded_page(table, key) is not None
-
-    def _loaded_page(self, table: str, key: bytes) -> wire.Page | None:
-        for page in self._task.get("pages", []):
-            if page["table"] == table and page.get("from", b"") <= key and ("to" not in page or key < page["to"]):
-                return page
-        return None
+        return (table, key) in self._changes or self._pages_of(table).at(key) is not None
 
     def _write(self, table: str, key: bytes, value: wire.Packed | None) -> None:
         if self._order is not None and (table, key) not in self._changes:
@@ -380,6 +391,7 @@ class Context:
         entry: wire.Entry = {"table": table, "key": key}
         if value:
             entry["value"] = value
+            self._gaps[table].fill(key)
         self._result.setdefault("entries", []).append(entry)
 
     def _waiting(self, which: Literal["pending", "all_pending"]) -> list[wire.Waiting]:
@@ -397,8 +409,17 @@ class Table[V]:
 
     def get(self, c: Context, key: str) -> V | None:
         """Returns a copy of the entry, if there is one. To store a change, call put."""
-        found = c._first(self.name, key.encode(), key.encode() + b"\0")
-        return unmarshal_entry(self.value, found[1].get("data", b""), (self.name, found[0])) if found else None
+        found = c._get(self.name, key.encode())
+        return unmarshal_entry(self.value, found.get("data", b""), (self.name, key.encode())) if found else None
+
+    def get_many(self, c: Context, keys: Iterable[str]) -> dict[str, V]:
+        """Returns copies of the entries that exist, in the order of the keys. It asks the node at most once."""
+        if isinstance(keys, str):
+            raise TypeError("get_many takes a list of keys: for one key, call get")
+        encoded = {key: key.encode() for key in keys}
+        if missing := [key for key in encoded.values() if not c._is_loaded(self.name, key)]:
+            c._abort({"table": self.name, "from": min(missing), "keys": missing})
+        return {key: value for key in encoded if (value := self.get(c, key)) is not None}
 
     def put(self, c: Context, key: str, value: V) -> None:
         """Adds or replaces an entry."""
@@ -407,8 +428,8 @@ class Table[V]:
             # Loading an entry runs the handler again, which is worthwhile only to protect unknown keys.
             if not (c._is_loaded(self.name, key.encode()) or readings.has_unknown_keys()):
                 return b""
-            old = c._first(self.name, key.encode(), key.encode() + b"\0")
-            return old[1].get("data", b"") if old else b""
+            old = c._get(self.name, key.encode())
+            return old.get("data", b"") if old else b""
 
         note_overwrite((self.name, key.encode()))
         data = marshal_over(value, stored)
@@ -421,7 +442,7 @@ class Table[V]:
 
     def range(self, c: Context, start: str = "", end: str = "", *, reverse: bool = False) -> Iterator[tuple[str, V]]:
         """Yields the entries with start <= key < end. An empty end means no upper bound."""
-        low, high = start.encode(), end.encode() or None
+        low, high = start.encode(), end.encode() or END
         while found := (c._last if reverse else c._first)(self.name, low, high):
             yield found[0].decode(), unmarshal_entry(self.value, found[1].get("data", b""), (self.name, found[0]))
             low, high = (low, found[0]) if reverse else (found[0] + b"\0", high)

@@ -2,6 +2,7 @@
 
 import io
 import json
+import re
 import socket
 import ssl
 import struct
@@ -12,6 +13,7 @@ from typing import IO, TYPE_CHECKING, Literal, NamedTuple, TypedDict, cast
 
 from . import _dial as dial
 from . import _protocol as wire
+from ._checks import amounts
 from ._retry import Node, log, parse_object
 from ._tls import context_of
 
@@ -20,6 +22,7 @@ if TYPE_CHECKING:
 
 _SIZES = struct.Struct(">II")
 _MAX_FRAME, _MAX_HEADER, _MAX_COMMAS = 32 << 20, 4 << 20, 1 << 18
+_STRING = re.compile(rb'"(?:[^"\\]++|\\.)*+"')
 _MAX_SILENCE = 15.0
 _CONNECT_PATIENCE = 5.0
 _SPANS = frozenset(("data", "state", "key", "from", "to", "body"))
@@ -41,6 +44,10 @@ class Frame(TypedDict, total=False):
     forget: bool
     announce: bool
     reason: str
+
+
+class _Oversized(ValueError):
+    """A frame exceeds a limit of the protocol."""
 
 
 def read_frame(reader: IO[bytes]) -> dict[str, object]:
@@ -74,8 +81,10 @@ def encode_frame(frame: Mapping[str, object]) -> bytes:
         return len(data) - len(payload), len(payload)
 
     header = json.dumps(frame, default=span, separators=(",", ":"), allow_nan=False).encode()
-    if len(header) > _MAX_HEADER or len(header) + len(data) > _MAX_FRAME or header.count(b",") > _MAX_COMMAS:
-        raise ValueError("it has too many bytes or too many changes for one frame")
+    if len(header) > _MAX_HEADER or len(header) + len(data) > _MAX_FRAME:
+        raise _Oversized("it exceeds the limit of a frame, which is 32 MiB, and 4 MiB for its header")
+    if header.count(b",") > _MAX_COMMAS and _STRING.sub(b"", header).count(b",") > _MAX_COMMAS:
+        raise _Oversized(f"it exceeds the limit of a frame, which is {_MAX_COMMAS} values")
     return _SIZES.pack(len(header), len(data)) + header + data
 
 
@@ -89,9 +98,10 @@ def encode_results(results: list[list[wire.Result]], may_skip: bool, seconds: fl
         return encode_frame({"type": "results", "results": [results[0][:1], *others]})
     except (ValueError, TypeError) as error:
         log.error("writ: the result of a handler cannot be sent: %s", error)
-        return encode_frame(
-            {"type": "results", "results": [[{"error": f"its result cannot be sent: {error}"}], *others]}
-        )
+        failed: wire.Result = {"error": f"its result cannot be sent: {error}"}
+        if isinstance(error, _Oversized):
+            failed["too_large"] = amounts(results[0][0])
+        return encode_frame({"type": "results", "results": [[failed], *others]})
 
 
 class _TlsStream(io.RawIOBase):

@@ -206,6 +206,7 @@ class Result(TypedDict, total=False):
     error: str
     stack: str
     unencodable: bool
+    too_large: dict[str, int]
     need: dict[str, object]
     state: bytes
     reply: bytes

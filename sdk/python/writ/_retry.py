@@ -40,6 +40,9 @@ FAILOVER_PERIOD = 5.0
 # A node sends a batch at least every five seconds, so a stream that is silent for this long is dead.
 MAX_SILENCE = 20.0
 
+# A node reads this many bytes of a request's path and headers. Beyond that, it may reset the connection.
+MAX_HEAD = 64 << 10
+
 # The most idle connections that a client keeps per node.
 MAX_IDLE = 64
 
@@ -231,6 +234,11 @@ class Call[T]:
         self._untrusted: set[int] = set()
         if traceparent := cluster.traceparent():
             self._shared_headers["traceparent"] = printable("the traceparent", traceparent)
+        if (size := len(request.path) + sum(map(len, request.headers.values()))) > MAX_HEAD:
+            detail = f"the request's path and headers have {size} bytes, limit of HTTP headers is {MAX_HEAD}"
+            metadata = {"limit": "of HTTP headers", "max": str(MAX_HEAD), "size": str(size)}
+            error = WritError if request.key is None else NotExecutedError
+            raise self._describe(error("TOO_LARGE", f"{detail}: shorten the id or the key", metadata))
 
     @property
     def _looks_up(self) -> bool:
@@ -319,6 +327,9 @@ class Call[T]:
 
     def _handle_refusal(self, response: Response, body: Body | None) -> Iterator[float]:
         if body is None or not body.get("reason") or body.get("executed") not in ("no", "unknown"):
+            if response.status in (414, 431):  # the request was not read
+                detail = f"the request's path and headers exceed a proxy's limit, or a node's of {MAX_HEAD} bytes"
+                return self._retry(("TOO_LARGE", detail, {"limit": "of HTTP headers"}), False)
             # A proxy may have passed the request on before it failed.
             self._doubt(True)
             self.unanswered()

@@ -1,9 +1,11 @@
 """Tests an app in virtual time: World needs no node, and Runtime drives the real runtime in the writ binary."""
 
+from bisect import bisect_left, insort
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
+from heapq import heappop, heappush
 
 from . import _protocol as wire
 from ._app import App
@@ -36,7 +38,7 @@ class _Message:
 @dataclass
 class _Entity:
     state: bytes | None = None
-    tables: dict[str, dict[bytes, wire.Packed]] = field(default_factory=dict)
+    tables: dict[str, list[wire.Entry]] = field(default_factory=dict)  # sorted by key
     journals: dict[str, list[bytes]] = field(default_factory=dict)
     timers: dict[str, tuple[int, wire.Timer, str]] = field(default_factory=dict)  # due, timer, cause
     pending: dict[str, tuple[int, wire.Packed, bytes | None]] = field(default_factory=dict)  # due, command, fallback
@@ -57,6 +59,7 @@ class World:
         self._app, self._now = app, wire.micros(now)
         self._entities: dict[tuple[str, str], _Entity] = {}
         self._queue: deque[_Message] = deque()
+        self._due: list[tuple[int, tuple[str, str], str]] = []  # a heap of timers and deadlines, some of them outdated
         self._expiring: list[tuple[int, _Message]] = []  # the deadlines and answers of requests without a receiver
         self._commands: dict[str, wire.Packed] = {}
         self._outcomes: dict[str, bytes | wire.Rejection | OutcomeUnknownError] = {}
@@ -148,17 +151,31 @@ class World:
     def _entity(self, kind: str, id: str) -> _Entity:
         return self._entities.setdefault((kind, id), _Entity())
 
+    def _next_due(self) -> int | None:
+        """Drops the outdated items from the top of the heap, and returns the time of the first other one."""
+        while self._due:
+            due, address, name = self._due[0]
+            entity = self._entities.get(address)
+            if entity and (current := entity.pending.get(name) or entity.timers.get(name)) and current[0] == due:
+                return due
+            heappop(self._due)
+        return None
+
+    def _set_timer(self, address: tuple[str, str], name: str, due: int, timer: wire.Timer, cause: str) -> None:
+        self._entity(*address).timers[name] = (due, timer, cause)
+        heappush(self._due, (due, address, name))
+
     def _fire(self, end: int) -> bool:
-        times = [(t[0], at, n) for at, e in self._entities.items() for n, t in (*e.timers.items(), *e.pending.items())]
-        if self._expiring and self._expiring[0][0] <= min([end, *(t[0] for t in times)]):
+        first = self._next_due()
+        if self._expiring and self._expiring[0][0] <= (end if first is None else min(end, first)):
             due, answer = self._expiring.pop(0)
             self._now = max(self._now, due)
             self._queue.append(answer)
             self.quiesce()
             return True
-        if not times or min(times)[0] > end:
+        if first is None or first > end:
             return False
-        due, (kind, id), name = min(times)
+        due, (kind, id), name = self._due[0]
         entity, self._now = self._entity(kind, id), max(self._now, due)
         if name in entity.pending:
             _, command, _ = entity.pending[name]
@@ -169,7 +186,7 @@ class World:
         else:
             _, timer, cause = entity.timers.pop(name)
             if timer["every"]:
-                entity.timers[name] = (due + timer["every"], timer, "")
+                self._set_timer((kind, id), name, due + timer["every"], timer, "")
             if "event" in timer:
                 self._emit(_Message(kind, id, {}, cause), {"to": timer["to"], "message": timer["event"]})
             else:
@@ -193,13 +210,8 @@ class World:
         step["pending"] = [waiting for waiting in step["all_pending"] if waiting["name"] == m.cause]
         task: wire.Task = {"tenant": "default", "kind": m.kind, "id": m.id, "time": self._now, "steps": [step]}
         task["exists"], task["state"] = entity.state is not None, entity.state or b""
-        task["pages"] = [
-            {
-                "table": table,
-                "entries": [{"key": k, "value": v} for k, v in sorted(entity.tables.get(table, {}).items())],
-            }
-            for table in self._app._kinds[m.kind]._tables
-        ]
+        tables = self._app._kinds[m.kind]._tables
+        task["pages"] = [{"table": table, "entries": entity.tables.get(table, [])} for table in tables]
         json_step.generated = False
         (result,), (again,) = self._app._run_task(task), self._app._run_task(task)
         if "error" in result or "need" in result:
@@ -223,9 +235,12 @@ class World:
     def _commit(self, m: _Message, entity: _Entity, result: wire.Result) -> None:
         entity.state = result.get("state", entity.state or b"")
         for entry in result.get("entries", []):
-            entity.tables.setdefault(entry["table"], {}).pop(entry["key"], None)
+            entries = entity.tables.setdefault(entry["table"], [])
+            at = bisect_left(entries, entry["key"], key=lambda stored: stored["key"])
+            if at < len(entries) and entries[at]["key"] == entry["key"]:
+                del entries[at]
             if "value" in entry:
-                entity.tables[entry["table"]][entry["key"]] = entry["value"]
+                entries.insert(at, entry)
         for line in result.get("journal", []):
             kept = entity.journals.setdefault(line["journal"], [])
             if "event" in line:
@@ -237,14 +252,15 @@ class World:
             if timer := change.get("set"):
                 due = timer.get("at") or self._now + timer["after"]
                 if not (timer["cron"] or timer["months"]):
-                    entity.timers[change["name"]] = (due, timer, m.cause)
+                    self._set_timer((m.kind, m.id), change["name"], due, timer, m.cause)
             elif old and "move_to" in change:
-                entity.timers[change["name"]] = (change["move_to"], old[1], old[2])
+                self._set_timer((m.kind, m.id), change["name"], change["move_to"], old[1], old[2])
         for done in result.get("completions", []):
             del entity.pending[done["name"]]
             self._outcomes[done["name"]] = done.get("reject") or done["reply"]
         if "reply_later" in result:
             entity.pending[m.cause] = (self._now + result["reply_later"], m.step["message"], result.get("reply"))
+            heappush(self._due, (self._now + result["reply_later"], (m.kind, m.id), m.cause))
         for emission in result.get("events", []):
             self._emit(m, emission)
         if "delete" in result:
@@ -273,8 +289,7 @@ class World:
             step["answer"] = respond(event["data"])
             self._queue.append(answer)
         elif deadline:
-            self._expiring.append((deadline, answer))
-            self._expiring.sort(key=lambda entry: entry[0])
+            insort(self._expiring, (deadline, answer), key=lambda entry: entry[0])
 
 
 def _answered(result: wire.Result) -> wire.Result:

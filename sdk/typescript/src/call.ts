@@ -23,6 +23,9 @@ const LAST_ATTEMPT_MS = 250;
 // is overloaded. That covers an election, so that an empty budget does not slow a failover.
 const FAILOVER_PERIOD_MS = 5_000;
 
+// A node reads this many bytes of a request's path and headers. Beyond that, it may reset the connection.
+const MAX_HEAD = 64 << 10;
+
 // Node.js gives these codes to failures before a request is sent. A browser gives none, so there every
 // failure counts as possibly sent.
 const NOT_CONNECTED = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT)$/;
@@ -104,6 +107,11 @@ export class Call {
     const traceparent = cluster.traceparent?.();
     this.headers = { ...cluster.headers, ...request.headers, ...(traceparent && { traceparent: printable("the traceparent", traceparent) }) };
     this.deadline = performance.now() + timeoutMs;
+    const size = Object.values(request.headers ?? {}).reduce((sum, value) => sum + value.length, request.path.length);
+    if (size > MAX_HEAD) {
+      const detail = `the request's path and headers have ${size} bytes, limit of HTTP headers is ${MAX_HEAD}: shorten the id or the key`;
+      throw this.finalError({ reason: "TOO_LARGE", detail, metadata: { limit: "of HTTP headers", max: String(MAX_HEAD), size: String(size) } });
+    }
   }
 
   /** Repeats the request until a response has status 200 and the field expected. */
@@ -217,6 +225,10 @@ export class Call {
     this.renewed = renews && (await this.cluster.tokens.renewed(this.token, timeLeft(), this.options.signal)) && timeLeft() > LAST_ATTEMPT_MS;
     if (this.renewed) return;
     if (!body?.reason || (body.executed !== "no" && body.executed !== "unknown")) {
+      if (status === 414 || status === 431) { // the request was not read
+        const detail = `the request's path and headers exceed a proxy's limit, or a node's of ${MAX_HEAD} bytes`;
+        return this.retry({ reason: "TOO_LARGE", detail, metadata: { limit: "of HTTP headers" } }, false);
+      }
       this.doubt(true); // a proxy may have passed the request on before it failed
       this.unanswered();
       const detail = `${this.node()} answered with status ${status}, but not as Writ`;

@@ -26,7 +26,14 @@ export class Changes {
     this.tables.set(change.table, changes);
   }
 
-  of(table: string): readonly Change[] {
+  /** Is like add, but a deletion leaves nothing behind. */
+  apply(change: Change): void {
+    if (change.value) return this.add(change);
+    const changes = this.tables.get(change.table) ?? [], at = search(changes, change.key), old = changes[at];
+    if (old && compare(old.key, change.key) === 0) changes.splice(at, 1);
+  }
+
+  of(table: string): Change[] {
     return this.tables.get(table) ?? [];
   }
 
@@ -37,8 +44,8 @@ export class Changes {
   }
 
   /** Returns the last change whose key is below to. */
-  last(table: string, to?: Uint8Array): Change | undefined {
+  last(table: string, to: Uint8Array): Change | undefined {
     const changes = this.of(table);
-    return changes[(to ? search(changes, to) : changes.length) - 1];
+    return changes[search(changes, to) - 1];
   }
 }

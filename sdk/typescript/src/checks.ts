@@ -71,19 +71,42 @@ export function checkCatchUp(catchUp = ""): void {
     + 'and "once" for the oldest, which was the default');
 }
 
+const most = (sizes: number[]) => sizes.reduce((max, size) => Math.max(max, size), 0);
+const total = (sizes: number[]) => sizes.reduce((sum, size) => sum + size, 0);
+const sizeOf = (message?: Packed) => message?.data?.length ?? 0;
+
+/** Measures a result against the limits that an operator can set, by their names. */
+export function amounts({ state, reply, events = [], timers = [], entries = [], journal = [] }: Result): Record<string, number> {
+  const values = [...new Map(entries.map(({ table, key, value }) => [`${table} ${key?.join()}`, sizeOf(value)])).values()];
+  const timed = [...new Map(timers.map(({ name, set }) => [name, sizeOf(set?.event ?? set?.command)])).values()];
+  const messages = [...events.map(({ message }) => sizeOf(message)), ...timed], stateSize = state?.length ?? 0, replySize = reply?.length ?? 0;
+  return {
+    "entities.State": Math.max(stateSize, most(values)),
+    "entities.Reply": replySize,
+    "entities.Event": most(messages),
+    "entities.Rows": events.length,
+    "entities.Timers": timed.length,
+    "entities.Entries": values.length,
+    "entities.Record": stateSize + replySize + total(messages) + total(values) + total(journal.map(({ event }) => sizeOf(event))),
+  };
+}
+
 /** Describes the first of a node's default limits that a result exceeds. */
-export function exceededLimit({ state, reply, events = [], timers = [], entries = [] }: Result): string | undefined {
-  const most = <E>(list: E[], size: (item: E) => number | undefined) => list.reduce((max, item) => Math.max(max, size(item) ?? 0), 0);
-  const limits: [string, number, number][] = [
-    ["bytes of state", state?.length ?? 0, 4 << 20],
-    ["bytes of reply", reply?.length ?? 0, 4 << 20],
-    ["bytes in an event", most(events, ({ message }) => message.data?.length), 4 << 20],
-    ["bytes in an id", most(events, ({ to }) => byteLength(to.id)), 255],
-    ["bytes in a table's key", most(entries, ({ key, value }) => value && key?.length), 1024],
-    ["events", events.length, 1000],
-    ["changed timers", new Set(timers.map(({ name }) => name)).size, 1000],
-    ["changed table entries", new Set(entries.map(({ table, key }) => `${table} ${key?.join()}`)).size, 10_000],
+export function exceededLimit(result: Result): string | undefined {
+  const { events = [], entries = [] } = result, measured = amounts(result);
+  measured["entities.Name"] = most(events.map(({ to }) => byteLength(to.id)));
+  measured["of a table's key"] = most(entries.map(({ key, value }) => (value && key?.length) ?? 0));
+  const limits: [string, string, number][] = [
+    ["bytes of state or of a table's entry", "entities.State", 4 << 20],
+    ["bytes of reply", "entities.Reply", 4 << 20],
+    ["bytes in an event", "entities.Event", 4 << 20],
+    ["bytes in an id", "entities.Name", 255],
+    ["bytes in a table's key", "of a table's key", 1024],
+    ["events", "entities.Rows", 1000],
+    ["changed timers", "entities.Timers", 1000],
+    ["changed table entries", "entities.Entries", 10_000],
+    ["bytes of changes", "entities.Record", 12 << 20],
   ];
-  const found = limits.find(([, amount, limit]) => amount > limit);
-  return found && `the handler produced ${found[1]} ${found[0]}, and a node's limit is ${found[2]}`;
+  const found = limits.find(([, name, limit]) => (measured[name] ?? 0) > limit);
+  return found && `the handler produced ${measured[found[1]]} ${found[0]}, and a node's limit is ${found[2]} (limit ${found[1]})`;
 }

@@ -4,6 +4,7 @@ import { marshal, marshalInput } from "./codec.js";
 import { type Address, type Caller, EMPTY, type Emission, type Entry, type Packed, type Page, type Rejection, type Result, type Step, type Task, type Waiting, compare, micros } from "./protocol.js";
 import { marshalOver, noteOverwrite, unmarshalEntry } from "./rebuilt.js";
 import type { Given, Message } from "./schema.js";
+import { END, Gaps, Pages, following } from "./spans.js";
 import { isDate } from "./values.js";
 
 const CODES = { NOT_FOUND: 5, ALREADY_EXISTS: 6, PERMISSION_DENIED: 7, FAILED_PRECONDITION: 9, OUT_OF_RANGE: 11 };
@@ -118,12 +119,6 @@ export function address(to: Destination, id: string): Address {
 const encoder = new TextEncoder(), decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 const keyOf = (key: string) => encoder.encode(text("the key", key));
 
-function following(key: Uint8Array): Uint8Array {
-  const next = new Uint8Array(key.length + 1);
-  next.set(key);
-  return next;
-}
-
 /** The library's side of one call of a handler. */
 export class Turn {
   readonly result: Result = {};
@@ -137,6 +132,7 @@ export class Turn {
   /** The state that the handler has got. */
   state: object = {};
   private readonly own = new Changes();
+  private readonly tables = new Map<string, { pages: Pages; gaps: Gaps }>();
 
   constructor(readonly task: Task, readonly step: Step, readonly stored: Uint8Array, readonly exists: boolean, private readonly earlier: Changes) {}
 
@@ -148,39 +144,55 @@ export class Turn {
   write(change: Change): void {
     this.changes.push(change);
     this.own.add(change);
+    if (change.value) this.tables.get(change.table)?.gaps.fill(change.key);
+  }
+
+  get(table: string, key: Uint8Array): Packed | undefined {
+    const changed = this.firstChange(table, key);
+    if (changed && compare(changed.key, key) === 0) return changed.value;
+    const { entries = [] } = this.known(table).pages.at(key) ?? this.abort({ table, from: key, keys: [key] });
+    const stored = entries[search(entries, key)];
+    return stored && compare(stored.key ?? EMPTY, key) === 0 ? stored.value : undefined;
+  }
+
+  /** Asks the node for all of the keys that it has not sent. */
+  load(table: string, wanted: Uint8Array[]): void {
+    const keys = wanted.filter((key) => !this.isLoaded(table, key)).sort(compare);
+    if (keys[0]) this.abort({ table, from: keys[0], keys });
   }
 
   /** Returns the first entry with from ≤ key < to. */
-  first(table: string, start: Uint8Array, to?: Uint8Array): { key: Uint8Array; value: Packed } | undefined {
-    let from: Uint8Array | undefined = start;
-    while (from && (!to || compare(from, to) < 0)) {
-      const key: Uint8Array = from;
-      const own = this.own.first(table, key), earlier = this.earlier.first(table, key);
-      const changed = own && (!earlier || compare(own.key, earlier.key) <= 0) ? own : earlier;
+  first(table: string, from: Uint8Array, to: Uint8Array): { key: Uint8Array; value: Packed } | undefined {
+    const { pages, gaps } = this.known(table);
+    for (let key = gaps.after(from); compare(key, to) < 0; key = gaps.after(key)) {
+      const changed = this.firstChange(table, key);
       if (changed && compare(changed.key, key) === 0) {
         if (changed.value) return { key, value: changed.value };
-        from = following(key);
+        key = following(key);
+        gaps.add(from, key);
         continue;
       }
-      const { entries = [], to: end } = this.loadedPage(table, key) ?? this.abort({ table, from: key });
+      const { entries = [], to: end = END } = pages.at(key) ?? this.abort({ table, from: key });
       const stored = entries[search(entries, key)];
       if (stored?.value && compare(stored.key ?? EMPTY, key) === 0) return { key, value: stored.value };
-      const next = stored ? stored.key : end;
-      from = changed && (!next || compare(changed.key, next) < 0) ? changed.key : next;
+      const next = stored?.key ?? end;
+      key = changed && compare(changed.key, next) < 0 ? changed.key : next;
     }
     return undefined;
   }
 
   /** Returns the last entry with from ≤ key < to. */
-  last(table: string, from: Uint8Array, end?: Uint8Array): { key: Uint8Array; value: Packed } | undefined {
-    for (let to = end; !to || compare(from, to) < 0; ) {
+  last(table: string, from: Uint8Array, end: Uint8Array): { key: Uint8Array; value: Packed } | undefined {
+    const { gaps } = this.known(table);
+    for (let to = gaps.before(end); compare(from, to) < 0; to = gaps.before(to)) {
       const { entries = [], from: pageStart = EMPTY } = this.pageBefore(table, from, to);
       const floor: Uint8Array = compare(pageStart, from) > 0 ? pageStart : from;
       // The latest change comes last, and so wins among equal keys.
-      const candidates: (Entry | undefined)[] = [entries[(to ? search(entries, to) : entries.length) - 1], this.earlier.last(table, to), this.own.last(table, to)];
+      const candidates: (Entry | undefined)[] = [entries[search(entries, to) - 1], this.earlier.last(table, to), this.own.last(table, to)];
       const found = candidates.reduce((best, next) => (next && (!best || compare(next.key ?? EMPTY, best.key ?? EMPTY) >= 0) ? next : best));
       const key: Uint8Array | undefined = found && compare(found.key ?? EMPTY, floor) >= 0 ? found.key ?? EMPTY : undefined;
       if (key && found?.value) return { key, value: found.value };
+      if (key) gaps.add(key, end);
       to = key ?? floor;
     }
     return undefined;
@@ -188,23 +200,28 @@ export class Turn {
 
   /** Reports whether an entry can be read without asking the node. */
   isLoaded(table: string, key: Uint8Array): boolean {
-    const changes = [this.own.first(table, key), this.earlier.first(table, key)];
-    return changes.some((change) => change && compare(change.key, key) === 0) || this.loadedPage(table, key) !== undefined;
+    const changed = this.firstChange(table, key);
+    return (changed && compare(changed.key, key) === 0) || this.known(table).pages.at(key) !== undefined;
   }
 
-  private loadedPage(table: string, key: Uint8Array): Page | undefined {
-    return this.task.pages?.find((p) => p.table === table && compare(p.from ?? EMPTY, key) <= 0 && (!p.to || compare(key, p.to) < 0));
+  /** Returns the latest change to the first changed key that is not below from. */
+  private firstChange(table: string, from: Uint8Array): Change | undefined {
+    const own = this.own.first(table, from), earlier = this.earlier.first(table, from);
+    return own && (!earlier || compare(own.key, earlier.key) <= 0) ? own : earlier;
+  }
+
+  private known(table: string): { pages: Pages; gaps: Gaps } {
+    const known = this.tables.get(table) ?? { pages: new Pages((this.task.pages ?? []).filter((p) => p.table === table)), gaps: new Gaps() };
+    this.tables.set(table, known);
+    return known;
   }
 
   /** Returns a page that covers the keys just below to. */
-  private pageBefore(table: string, from: Uint8Array, to?: Uint8Array): Page {
-    const pages = (this.task.pages ?? []).filter((p) => p.table === table);
-    const page = pages.find((p) => (to ? compare(p.from ?? EMPTY, to) < 0 && (!p.to || compare(to, p.to) <= 0) : !p.to));
+  private pageBefore(table: string, from: Uint8Array, to: Uint8Array): Page {
+    const { pages } = this.known(table), page = pages.before(to);
     if (page) return page;
-    for (const p of pages.sort((a, b) => compare(a.from ?? EMPTY, b.from ?? EMPTY))) { // a node refuses a from that it has already sent
-      if (p.to && compare(p.from ?? EMPTY, from) <= 0 && compare(from, p.to) < 0) from = p.to;
-    }
-    return this.abort({ table, from, reverse: true, to });
+    for (let sent = pages.at(from); sent?.to; sent = pages.at(from)) from = sent.to; // a node refuses a from that it has already sent
+    return this.abort({ table, from, reverse: true, to: to === END ? undefined : to });
   }
 
   waiting(which: "pending" | "all_pending"): Waiting[] {
@@ -310,8 +327,20 @@ export class Table<V extends object> {
 
   /** Returns a copy of the entry, if there is one. To store a change, call put. */
   get(c: Context, key: string): V | undefined {
-    const from = keyOf(key), found = c.turn.first(this.name, from, following(from));
-    return found && unmarshalEntry(this.value, found.value.data ?? EMPTY, this.name, key);
+    const found = c.turn.get(this.name, keyOf(key));
+    return found && unmarshalEntry(this.value, found.data ?? EMPTY, this.name, key);
+  }
+
+  /** Returns copies of the entries that exist, in the order of the keys. It asks the node at most once. */
+  getMany(c: Context, keys: Iterable<string> & object): Map<string, V> {
+    if (typeof keys === "string") throw new TypeError("getMany takes a list of keys: for one key, call get");
+    const unique = [...new Set(keys)], found = new Map<string, V>();
+    c.turn.load(this.name, unique.map(keyOf));
+    for (const key of unique) {
+      const value = this.get(c, key);
+      if (value) found.set(key, value);
+    }
+    return found;
   }
 
   /** Adds or replaces an entry. */
@@ -320,7 +349,7 @@ export class Table<V extends object> {
     const from = keyOf(key), data = marshalOver(this.value, value, ({ hasUnknownKeys }) => {
       // Loading an entry runs the handler again, which is worthwhile only to protect unknown keys.
       if (!hasUnknownKeys && !c.turn.isLoaded(this.name, from)) return EMPTY;
-      return c.turn.first(this.name, from, following(from))?.value.data ?? EMPTY;
+      return c.turn.get(this.name, from)?.data ?? EMPTY;
     });
     c.turn.write({ table: this.name, key: from, value: { type: this.value.name, data } });
   }
@@ -334,7 +363,7 @@ export class Table<V extends object> {
   /** Yields the entries with from ≤ key < to. An empty to means no upper bound. */
   *range(c: Context, from = "", to = "", { reverse = false } = {}): Generator<[string, V], void> {
     let low: Uint8Array = keyOf(from);
-    let high: Uint8Array | undefined = to ? keyOf(to) : undefined;
+    let high: Uint8Array = to ? keyOf(to) : END;
     for (;;) {
       const at = reverse ? c.turn.last(this.name, low, high) : c.turn.first(this.name, low, high);
       if (!at) return;

@@ -1,4 +1,5 @@
 /** The frames of the worker protocol. */
+import { amounts } from "./checks.js";
 import type { Socket } from "./node.js";
 import { EMPTY, type RawCall, type Result, type Task } from "./protocol.js";
 
@@ -49,6 +50,16 @@ function concat(parts: Uint8Array[]): Uint8Array {
   return whole;
 }
 
+function commasOutsideStrings(json: string): number {
+  let commas = 0;
+  for (let i = 0, quoted = false; i < json.length; i++) {
+    if (json[i] === "\\") i++;
+    else if (json[i] === '"') quoted = !quoted;
+    else if (json[i] === "," && !quoted) commas++;
+  }
+  return commas;
+}
+
 /** Returns the bytes of a frame. It throws if a node would refuse them. */
 export function encodeFrame(frame: object): Uint8Array {
   const payloads: Uint8Array[] = [];
@@ -60,9 +71,8 @@ export function encodeFrame(frame: object): Uint8Array {
     return [size - value.length, value.length];
   });
   const header = encoder.encode(text);
-  if (header.length > MAX_HEADER || header.length + size > MAX_FRAME || (text.length > MAX_COMMAS && text.split(",").length > MAX_COMMAS)) {
-    throw new RangeError("it has too many bytes or too many changes for one frame");
-  }
+  if (header.length > MAX_HEADER || header.length + size > MAX_FRAME) throw new RangeError("it exceeds the limit of a frame, which is 32 MiB, and 4 MiB for its header");
+  if (text.length > MAX_COMMAS && commasOutsideStrings(text) > MAX_COMMAS) throw new RangeError(`it exceeds the limit of a frame, which is ${MAX_COMMAS} values`);
   const sizes = new DataView(new ArrayBuffer(8));
   sizes.setUint32(0, header.length);
   sizes.setUint32(4, size);
@@ -80,7 +90,9 @@ export function encodeResults(results: Result[][], maySkip = false, milliseconds
       return encodeFrame({ type: "results", results: [results[0]?.slice(0, 1), ...others] });
     } catch (error) {
       console.error("writ: the result of a handler cannot be sent:", error);
-      return encodeFrame({ type: "results", results: [[{ error: `its result cannot be sent: ${String(error)}` }], ...others] });
+      const failed: Result = { error: `its result cannot be sent: ${String(error)}` };
+      if (error instanceof RangeError) failed.too_large = amounts(results[0]?.[0] ?? {});
+      return encodeFrame({ type: "results", results: [[failed], ...others] });
     }
   }
 }

@@ -133,7 +133,8 @@ export interface Result {
   error?: string;
   stack?: string;
   unencodable?: boolean;
-  need?: { table: string; from: Uint8Array; reverse?: true; to?: Uint8Array | undefined } | { pending: true };
+  too_large?: Record<string, number>;
+  need?: { table: string; from: Uint8Array; keys?: Uint8Array[]; reverse?: true; to?: Uint8Array | undefined } | { pending: true };
   state?: Uint8Array | undefined;
   reply?: Uint8Array | undefined;
   reply_size?: number;

@@ -6,6 +6,7 @@ import { marshalFor, unmarshal } from "./codec.js";
 import { Journal, packInput, refusalOf } from "./context.js";
 import { elementsOf } from "./corrections.js";
 import { NotExecutedError, OutcomeUnknownError, RejectedError, WritError } from "./errors.js";
+import { Heap } from "./heap.js";
 import { step as jsonStep } from "./jsonfield.js";
 import type { Command, Kind, Query, Sink } from "./kind.js";
 import { type Address, EMPTY, type Emission, type Packed, type RawAnswer, type Rejection, type Result, type Step, type Timer, compare, micros, succeeded } from "./protocol.js";
@@ -19,14 +20,19 @@ const MAX_MESSAGES = 100_000;
 interface Delivery { to: Address; step: Step; cause: string }
 type Outcome = Uint8Array | Rejection | OutcomeUnknownError;
 
+interface SetTimer { due: number; timer: Timer; cause: string }
+interface Deferred { due: number; command: Packed; fallback?: Uint8Array | undefined }
+/** A timer or a deadline. It is outdated once its entity no longer has it. number counts up. */
+interface Due { entity: Entity; name: string; what: SetTimer | Deferred; number: number }
+
 class Entity {
   state?: Uint8Array;
   readonly tables = new Changes();
   readonly journals = new Map<string, Packed[]>();
-  readonly timers = new Map<string, { due: number; timer: Timer; cause: string }>();
-  readonly pending = new Map<string, { due: number; command: Packed; fallback?: Uint8Array | undefined }>();
+  readonly timers = new Map<string, SetTimer>();
+  readonly pending = new Map<string, Deferred>();
 
-  constructor(readonly address: Address) {}
+  constructor(readonly address: Address, readonly number: number) {}
 }
 
 /**
@@ -38,8 +44,10 @@ export class World {
   private now: number;
   private readonly entities = new Map<string, Entity>();
   private readonly queue: Delivery[] = [];
+  private counter = 0;
+  private readonly due = new Heap<Due>((a, b) => a.what.due - b.what.due || a.entity.number - b.entity.number || Number("command" in a.what) - Number("command" in b.what) || a.number - b.number);
   /** The answers that requests without a receiver get at their deadlines. */
-  private readonly expiring: { due: number; answer: Delivery }[] = [];
+  private readonly expiring = new Heap<{ due: number; answer: Delivery; number: number }>((a, b) => a.due - b.due || a.number - b.number);
   private readonly commands = new Map<string, Uint8Array>();
   private readonly outcomes = new Map<string, Outcome>();
   private readonly sinks = new Map<string, (data: Uint8Array) => RawAnswer>();
@@ -125,7 +133,7 @@ export class World {
 
   private entity(address: Address): Entity {
     const key = JSON.stringify([address.kind, address.id]);
-    const entity = this.entities.get(key) ?? new Entity(address);
+    const entity = this.entities.get(key) ?? new Entity(address, this.counter++);
     this.entities.set(key, entity);
     return entity;
   }
@@ -134,10 +142,16 @@ export class World {
     return this.app.definitions.get(kind)?.handlers.has(handler) === true;
   }
 
+  private schedule(entity: Entity, name: string, what: SetTimer | Deferred): void {
+    if ("command" in what) entity.pending.set(name, what);
+    else entity.timers.set(name, what);
+    this.due.push({ entity, name, what, number: this.counter++ });
+  }
+
   private fire(end: number): boolean {
-    const times = [...this.entities.values()].flatMap((entity) => [...entity.timers, ...entity.pending].map(([name, what]) => ({ entity, name, what })));
-    const [first] = times.sort((a, b) => a.what.due - b.what.due);
-    const [request] = this.expiring.sort((a, b) => a.due - b.due);
+    const isOutdated = ({ entity, name, what }: Due) => entity.timers.get(name) !== what && entity.pending.get(name) !== what;
+    while (this.due.first && isOutdated(this.due.first)) this.due.shift();
+    const { first } = this.due, request = this.expiring.first;
     if (request && request.due <= Math.min(end, first?.what.due ?? end)) {
       this.expiring.shift();
       this.now = Math.max(this.now, request.due);
@@ -155,7 +169,7 @@ export class World {
     } else {
       const { timer, cause } = what;
       entity.timers.delete(name);
-      if (timer.every) entity.timers.set(name, { due: due + timer.every, timer, cause: "" });
+      if (timer.every) this.schedule(entity, name, { due: due + timer.every, timer, cause: "" });
       if (timer.to && timer.event) this.emit(to, cause, { to: timer.to, message: timer.event });
       if (timer.command) this.queue.push({ to, step: { handler: "command", message: timer.command, caller: { timer: name }, due }, cause });
     }
@@ -173,7 +187,7 @@ export class World {
     const { to, step, cause } = delivery, entity = this.entity(to);
     step.all_pending = [...entity.pending].map(([name, { command }]) => ({ name, command }));
     step.pending = step.all_pending.filter(({ name }) => name === cause);
-    const pages = [...(this.app.definitions.get(to.kind)?.tables.keys() ?? [])].map((table) => ({ table, entries: entity.tables.of(table).filter((e) => e.value) }));
+    const pages = [...(this.app.definitions.get(to.kind)?.tables.keys() ?? [])].map((table) => ({ table, entries: entity.tables.of(table) }));
     const task = { tenant: "default", ...to, time: this.now, exists: entity.state !== undefined, state: entity.state, pages, steps: [step] };
     jsonStep.generated = false;
     const [result = {}] = this.app.runTask(task), [again] = onAnotherDay(() => this.app.runTask(task));
@@ -196,7 +210,7 @@ export class World {
 
   private commit({ to, step, cause }: Delivery, entity: Entity, result: Result): void {
     entity.state = result.state ?? entity.state ?? EMPTY;
-    for (const { table = "", key = EMPTY, value } of result.entries ?? []) entity.tables.add({ table, key, value });
+    for (const { table = "", key = EMPTY, value } of result.entries ?? []) entity.tables.apply({ table, key, value });
     for (const { journal, event } of result.journal ?? []) {
       const events = entity.journals.get(journal) ?? [];
       if (event) events.push(event);
@@ -205,17 +219,18 @@ export class World {
     for (const { name, set, move_to } of result.timers ?? []) {
       const old = entity.timers.get(name);
       entity.timers.delete(name);
-      if (set && !set.cron && !set.months) entity.timers.set(name, { due: set.at ?? this.now + (set.after ?? 0), timer: set, cause });
-      if (old && move_to !== undefined) entity.timers.set(name, { ...old, due: move_to });
+      if (set && !set.cron && !set.months) this.schedule(entity, name, { due: set.at ?? this.now + (set.after ?? 0), timer: set, cause });
+      if (old && move_to !== undefined) this.schedule(entity, name, { ...old, due: move_to });
     }
     for (const { name, reply, reject } of result.completions ?? []) {
       entity.pending.delete(name);
       this.outcomes.set(name, reject ?? reply ?? EMPTY);
     }
-    if (result.reply_later !== undefined) entity.pending.set(cause, { due: this.now + result.reply_later, command: step.message, fallback: result.reply });
+    if (result.reply_later !== undefined) this.schedule(entity, cause, { due: this.now + result.reply_later, command: step.message, fallback: result.reply });
     for (const emission of result.events ?? []) this.emit(to, cause, emission);
     if (result.delete) {
       for (const name of entity.pending.keys()) this.giveUp(entity, name, "REPLY_ABANDONED");
+      entity.timers.clear();
       this.entities.delete(JSON.stringify([to.kind, to.id]));
     }
   }
@@ -234,7 +249,7 @@ export class World {
     const due = emission.deadline, expired = delivery({ declined: "not sent: its deadline has passed", expired: true });
     if (due && due <= this.now) this.queue.push(expired);
     else if (respond) this.queue.push(delivery(respond(message.data ?? EMPTY)));
-    else if (due) this.expiring.push({ due, answer: expired });
+    else if (due) this.expiring.push({ due, answer: expired, number: this.counter++ });
   }
 }
 

@@ -111,7 +111,7 @@ test("a put loads an unread entry only after reading unknown keys", () => {
     return own.runTask({ kind: "box", id: "a", pages, steps: [{ handler: "command", message: { type: Go.name } }] })[0];
   };
   equal(run('{"n":1.50}').entries?.map(({ value }) => unmarshal(Text, value.data).data), ['{"n":1.50}', '{"n":1.50}', '{"n":1.5}']);
-  equal(run('{"n":1.50,"x":1}'), { need: { table: "docs", from: bytes("z") } });
+  equal(run('{"n":1.50,"x":1}'), { need: { table: "docs", from: bytes("z"), keys: [bytes("z")] } });
 });
 
 /** Returns what to store after a schema has read a value and a handler has changed it, and a key that is lost. */
