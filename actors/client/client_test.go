@@ -348,6 +348,10 @@ func TestQueries(t *testing.T) {
 	if b, ok := state.State.(*accountv1.Balance); !ok || b.GetAmountMinor() != 5 || state.Version != 2 || state.LogIndex != 0 {
 		t.Errorf("state %+v", state)
 	}
+	// Like a node of 0.13.0, this one leaves "exists" unset.
+	if _, found, err := client.Find(t.Context(), c, entity.Name[*accountv1.Balance]("account"), "a"); found || !strings.Contains(fmt.Sprint(err), "upgrade all nodes") {
+		t.Errorf("found is %v, with the error %v", found, err)
+	}
 	state, err = c.Read(t.Context(), "account", "a", client.ReadOptions{Stale: true, Query: &accountv1.Total{Postings: 4}})
 	must(t, err)
 	if q, ok := state.State.(*accountv1.Total); !ok || q.GetPostings() != 4 || state.LogIndex != 77 {

@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -36,6 +37,20 @@ type State struct {
 	// LogIndex and Age say how fresh a stale read is.
 	LogIndex uint64
 	Age      time.Duration
+
+	exists *bool
+}
+
+// Exists reports whether the entity has a state. It has none if it has never been used, if all its messages were
+// rejected or ignored, or if it is deleted. It returns an *[Error] if a node of 0.13.0 has served the read.
+func (s *State) Exists() (bool, error) {
+	if s.exists == nil {
+		return false, &Error{
+			Reason: ReasonNotExecuted, Code: codes.Unimplemented,
+			Message: "the node has not said whether the entity exists: upgrade all nodes to 0.14.0 or later",
+		}
+	}
+	return *s.exists, nil
 }
 
 // Read returns an entity's state or the answer to a query. It retries like Submit. The error is an *[Error];
@@ -75,6 +90,7 @@ func (c *Client) Read(ctx context.Context, kind, id string, opts ReadOptions) (*
 		Version:  resp.GetVersion(),
 		LogIndex: resp.GetLogIndex(),
 		Age:      resp.GetAge().AsDuration(),
+		exists:   resp.Exists,
 	}, nil
 }
 

@@ -30,6 +30,15 @@ func Get[S proto.Message](ctx context.Context, c *Client, kind entity.Name[S], i
 	return readAs[S](ctx, c, string(kind), id, nil, lastOf(opts))
 }
 
+// Find is like [Get], and reports whether the entity exists. See [State.Exists].
+func Find[S proto.Message](ctx context.Context, c *Client, kind entity.Name[S], id string, opts ...ReadOptions) (state S, found bool, err error) {
+	state, read, err := Get(ctx, c, kind, id, opts...)
+	if err == nil {
+		found, err = read.Exists()
+	}
+	return state, found, err
+}
+
 func readAs[M proto.Message](ctx context.Context, c *Client, kind, id string, query proto.Message, opts ReadOptions) (m M, state *State, err error) {
 	opts.Query = query
 	if state, err = c.Read(ctx, kind, id, opts); err == nil {

@@ -86,6 +86,8 @@ type activation struct {
 type snapshot struct {
 	version uint64
 	state   proto.Message
+	// exists is false if the entity is deleted or has never had a state. The state is then an empty one.
+	exists bool
 }
 
 // phase is a stage in the life cycle of an activation.
@@ -288,12 +290,12 @@ func unloadable(size int64) int64 {
 
 // decodeState returns the state in an entity's record. Both def and rec may be nil.
 func decodeState(def *model.Definition, rec *recordv1.EntityRecord) (snapshot, error) {
-	s := snapshot{version: rec.GetVersion()}
+	s := snapshot{version: rec.GetVersion(), exists: rec.GetState() != nil && !rec.GetDeleted()}
 	if def == nil {
 		return s, nil
 	}
 	stored := rec.GetState()
-	if stored == nil || rec.GetDeleted() {
+	if !s.exists {
 		s.state = def.NewState()
 		return s, nil
 	}

@@ -135,7 +135,7 @@ func (q *Query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
 		beginTurn(&q.turn, q.node.memory.Pool(admission.Client, q.read.loan.Load().Bytes()), s.state)
 		defer q.turn.End()
 		if result, err = q.run(proto.Clone(s.state), unpinnedTables{}); errors.Is(err, errUnpinned) {
-			result, s.version, err = q.runPinned(s.version)
+			result, s, err = q.runPinned(s.version)
 		}
 		if err != nil {
 			if model.ReasonOf(err) == model.HandlerPanic {
@@ -164,7 +164,7 @@ func (q *Query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
 		return nil, refusal
 	}
 	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Read{
-		Read: &writv1.ReadResponse{State: packed, Version: s.version},
+		Read: &writv1.ReadResponse{State: packed, Version: s.version, Exists: new(s.exists)},
 	}}, nil
 }
 

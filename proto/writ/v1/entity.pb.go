@@ -521,11 +521,14 @@ func (x *ReadRequest) GetMinVersion() uint64 {
 
 // ReadResponse is a state or the answer to a query.
 type ReadResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	State         *anypb.Any             `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	LogIndex      uint64                 `protobuf:"varint,3,opt,name=log_index,json=logIndex,proto3" json:"log_index,omitempty"`
-	Age           *durationpb.Duration   `protobuf:"bytes,4,opt,name=age,proto3" json:"age,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	State    *anypb.Any             `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
+	Version  uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	LogIndex uint64                 `protobuf:"varint,3,opt,name=log_index,json=logIndex,proto3" json:"log_index,omitempty"`
+	Age      *durationpb.Duration   `protobuf:"bytes,4,opt,name=age,proto3" json:"age,omitempty"`
+	// Whether the entity has a state. It has none if it has never been used, if all its messages were rejected or
+	// ignored, or if it is deleted. A leader of 0.13.0 leaves this unset, which does not mean false.
+	Exists        *bool `protobuf:"varint,5,opt,name=exists,proto3,oneof" json:"exists,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -586,6 +589,13 @@ func (x *ReadResponse) GetAge() *durationpb.Duration {
 		return x.Age
 	}
 	return nil
+}
+
+func (x *ReadResponse) GetExists() bool {
+	if x != nil && x.Exists != nil {
+		return *x.Exists
+	}
+	return false
 }
 
 // ReadStreamRequest is a read or a control message.
@@ -1125,12 +1135,14 @@ const file_writ_v1_entity_proto_rawDesc = "" +
 	"\x05query\x18\x02 \x01(\v2\x14.google.protobuf.AnyR\x05query\x126\n" +
 	"\vconsistency\x18\x03 \x01(\x0e2\x14.writ.v1.ConsistencyR\vconsistency\x12\x1f\n" +
 	"\vmin_version\x18\x04 \x01(\x04R\n" +
-	"minVersion\"\x9e\x01\n" +
+	"minVersion\"\xc6\x01\n" +
 	"\fReadResponse\x12*\n" +
 	"\x05state\x18\x01 \x01(\v2\x14.google.protobuf.AnyR\x05state\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1b\n" +
 	"\tlog_index\x18\x03 \x01(\x04R\blogIndex\x12+\n" +
-	"\x03age\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x03age\"\xa9\x01\n" +
+	"\x03age\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x03age\x12\x1b\n" +
+	"\x06exists\x18\x05 \x01(\bH\x00R\x06exists\x88\x01\x01B\t\n" +
+	"\a_exists\"\xa9\x01\n" +
 	"\x11ReadStreamRequest\x12\x10\n" +
 	"\x03tag\x18\x01 \x01(\x04R\x03tag\x120\n" +
 	"\acontrol\x18\x02 \x01(\v2\x16.writ.v1.StreamControlR\acontrol\x12(\n" +
@@ -1269,6 +1281,7 @@ func file_writ_v1_entity_proto_init() {
 		return
 	}
 	file_writ_v1_entity_proto_msgTypes[1].OneofWrappers = []any{}
+	file_writ_v1_entity_proto_msgTypes[4].OneofWrappers = []any{}
 	file_writ_v1_entity_proto_msgTypes[5].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
