@@ -31,8 +31,8 @@ type Limits struct {
 	InFlight int
 	// InFlightBytes is the maximum total size of the requests in progress, in bytes.
 	InFlightBytes int64
-	// StreamInFlight is the maximum number of commands in progress on one SubmitStream. At that number, the
-	// node stops reading the stream until a command is answered. A stream that a client shares among
+	// StreamInFlight is the maximum number of commands in progress on one SubmitStream or HTTP batch. At that
+	// number, the node stops reading the stream until a command is answered. A stream that a client shares among
 	// independent calls is limited by ConnectionStreams instead.
 	StreamInFlight int
 	// ConnectionStreams is the maximum number of concurrent calls on one connection.

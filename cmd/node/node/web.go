@@ -102,7 +102,8 @@ func (n *Node) openWeb(health *http.ServeMux) error {
 	}
 	api := httpapi.New(httpapi.Config{
 		Service: n.entities, Catalog: n.lists, Registry: n.local.Registry, Limits: n.cfg.Limits.Gateway, Browsers: n.cfg.browsers(), Version: Version, Workers: n.workers,
-		Console: console.New(console.Config{Conn: local, Registry: n.local.Registry, Node: n.cfg.ID, Cluster: n.cfg.Cluster, Version: Version}),
+		ObserveBatched: n.metrics.ObserveBatched,
+		Console:        console.New(console.Config{Conn: local, Registry: n.local.Registry, Node: n.cfg.ID, Cluster: n.cfg.Cluster, Version: Version}),
 	})
 	n.metrics.CollectWorkers(n.workers, n.apps)
 	n.cfg.Web.serveProfiles(health, api)

@@ -139,7 +139,7 @@ func testWebCommands(t *testing.T) {
 		{"POST /v1/account/a%2Fb%20%C3%BC+%25/Deposit", webKey + "why?", fiveEuros, 200, ""},
 		{"POST /v1/till/1/Touch", "", "", 200, `"orders":"1"`},
 		{"POST /v1/till/1/Act", webKey + "1", "{}", 500, "HANDLER_PANIC"},
-		{"POST /v1/till/1/Order/query", "", `{"to": {"street": "High"}}`, 200, `{"reply":{"street":"High"},"version":1}`},
+		{"POST /v1/till/1/Order/query", "", `{"to": {"street": "High"}}`, 200, `{"reply":{"street":"High"},"version":1,"exists":true}`},
 		{"GET /v1/account/alice?stale=true", "", "", 200, "age_seconds"},
 
 		{webDeposit, webKey + "3\nOrigin: https://other.example", fiveEuros, 403, "--http-origins"},

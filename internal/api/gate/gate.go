@@ -386,7 +386,7 @@ func (a *Gate) tenant(name string) *tenantLoad {
 		if len(a.tenants) >= a.forgetAt {
 			now := time.Now()
 			maps.DeleteFunc(a.tenants, func(_ string, t *tenantLoad) bool {
-				return t.calls == 0 && (t.limiter == nil || t.limiter.TokensAt(now) >= float64(t.limiter.Burst()))
+				return t.calls == 0 && t.bytes == 0 && (t.limiter == nil || t.limiter.TokensAt(now) >= float64(t.limiter.Burst()))
 			})
 			a.forgetAt = len(a.tenants) + maxIdleTenants
 		}
@@ -405,12 +405,16 @@ func (a *Gate) errFull() *model.Error {
 	return model.Overload(a.limit, int64(a.limitValue), "%d %s are in progress on this node", a.maxCalls, a.what)
 }
 
+func (a *Gate) errBytes() *model.Error {
+	return model.Overload("gateway.InFlightBytes", a.maxBytes, "%d bytes of %s are in progress on this node", a.total.bytes, a.what)
+}
+
 func (a *Gate) checkTotal(c charge) error {
 	switch {
 	case a.total.calls >= a.maxCalls:
 		return a.errFull()
 	case a.total.bytes+c.bytes > a.maxBytes:
-		return model.Overload("gateway.InFlightBytes", a.maxBytes, "%d bytes of %s are in progress on this node", a.total.bytes, a.what)
+		return a.errBytes()
 	case c.waits > 0 && a.total.waits >= a.maxWaits():
 		return model.Overload("gateway.InFlight", int64(a.maxCalls),
 			"%d reads that wait for a version are in progress among the %s of this node; they are limited to 1/%d of the capacity", a.total.waits, a.what, waitShare)

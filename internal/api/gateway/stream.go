@@ -6,7 +6,6 @@ import (
 	"io"
 	"log/slog"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -14,7 +13,6 @@ import (
 
 	"writ/base/model"
 	"writ/base/rpc"
-	"writ/internal/api/gate"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -46,25 +44,18 @@ type streamCalls[Req streamRequest] interface {
 	routeSource
 }
 
-// streamServer answers the commands of one stream, each with its own context. It runs them on worker
-// goroutines that it keeps until the stream ends, because a new goroutine per command would have to grow its
-// stack each time.
+// streamServer answers the commands of one stream, each with its own context.
 type streamServer[Req streamRequest] struct {
 	wire  grpc.ServerStream
 	calls streamCalls[Req]
 	log   *slog.Logger
 
-	// Only the receiving goroutine uses these fields.
-	window, workers int
+	window *window[streamJob[Req]]
 
 	shared     bool // set before the first call
 	maxMessage int
 
 	notifier routeNotifier
-
-	jobs    chan streamJob[Req]
-	running sync.WaitGroup
-	active  atomic.Int64 // the number of commands in progress
 
 	mu      sync.Mutex
 	cancels map[uint64]context.CancelFunc // cancels the commands in progress, by tag
@@ -82,13 +73,10 @@ type streamJob[Req any] struct {
 // all responses, or has disconnected. If the stream is shared and the server begins to stop, serveStream asks
 // the caller to close it.
 func serveStream[Req streamRequest](wire grpc.ServerStream, calls streamCalls[Req], limits rpc.Limits, stopping <-chan struct{}, log *slog.Logger) error {
-	s := &streamServer[Req]{
-		wire: wire, calls: calls, log: log, window: limits.StreamInFlight, maxMessage: limits.Message,
-		jobs: make(chan streamJob[Req]), cancels: map[uint64]context.CancelFunc{},
-	}
+	s := &streamServer[Req]{wire: wire, calls: calls, log: log, maxMessage: limits.Message, cancels: map[uint64]context.CancelFunc{}}
+	s.window = newWindow(limits.StreamInFlight, s.work)
 	ended := make(chan struct{})
-	defer s.running.Wait() // a handler must not outlive its stream
-	defer close(s.jobs)
+	defer s.window.close() // a handler must not outlive its stream
 	defer close(ended)
 	var in lenient
 	for first := true; ; first = false {
@@ -115,9 +103,9 @@ func serveStream[Req streamRequest](wire grpc.ServerStream, calls streamCalls[Re
 }
 
 func (s *streamServer[Req]) share(window int, stopping, ended <-chan struct{}) {
-	s.shared, s.window = true, window
+	s.shared, s.window.size, s.window.limit = true, window, "gateway.ConnectionStreams"
 	s.send(s.calls.notice(&writv1.StreamNotice{Window: uint32(window), Routes: s.notifier.due(s.calls), ChecksTenant: true}))
-	s.running.Go(func() {
+	s.window.running.Go(func() {
 		select {
 		case <-stopping:
 			s.send(s.calls.notice(&writv1.StreamNotice{Closing: true}))
@@ -136,7 +124,7 @@ func (s *streamServer[Req]) sendRoutes() {
 }
 
 // start passes a command to a worker goroutine. If the stream already has its maximum number of commands in
-// progress (s.window), start blocks, so that no further commands are read from the stream.
+// progress, start blocks, so that no further commands are read from the stream.
 func (s *streamServer[Req]) start(req Req) {
 	var deadline time.Time
 	if timeout := req.GetControl().GetTimeoutNanos(); timeout != 0 {
@@ -155,25 +143,8 @@ func (s *streamServer[Req]) start(req Req) {
 	s.mu.Lock()
 	s.cancels[req.GetTag()] = job.cancel
 	s.mu.Unlock()
-	if gate.NearlyFull(int(s.active.Add(1)), s.window) {
-		limit := "gateway.StreamInFlight"
-		if s.shared {
-			limit = "gateway.ConnectionStreams"
-		}
-		job.ctx = gate.WithoutWaiting(job.ctx, limit)
-	}
-	select {
-	case s.jobs <- job:
-		return
-	default:
-	}
-	if s.workers < s.window {
-		s.workers++
-		s.running.Go(s.work)
-	}
-	// This cannot block forever: the end of the stream cancels its commands, which frees the goroutines that
-	// receive from s.jobs.
-	s.jobs <- job
+	job.ctx = s.window.enter(job.ctx)
+	s.window.start(job)
 }
 
 // refuse answers a request without the cost of a worker goroutine.
@@ -192,19 +163,17 @@ func (s *streamServer[Req]) abandon(tag uint64) {
 	}
 }
 
-func (s *streamServer[Req]) work() {
-	for job := range s.jobs {
-		began := time.Now()
-		answer := s.answer(job.ctx, job.req)
-		s.calls.answered(answer, began)
-		s.mu.Lock()
-		delete(s.cancels, job.req.GetTag())
-		s.mu.Unlock()
-		job.cancel()
-		s.active.Add(-1)
-		dropLargeRead(answer, s.shared, s.maxMessage)
-		s.send(answer)
-	}
+func (s *streamServer[Req]) work(job streamJob[Req]) {
+	began := time.Now()
+	answer := s.answer(job.ctx, job.req)
+	s.calls.answered(answer, began)
+	s.mu.Lock()
+	delete(s.cancels, job.req.GetTag())
+	s.mu.Unlock()
+	job.cancel()
+	s.window.leave()
+	dropLargeRead(answer, s.shared, s.maxMessage)
+	s.send(answer)
 }
 
 // answer executes one command. It returns errors and panics as part of the response.

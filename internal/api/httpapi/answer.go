@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -45,6 +46,15 @@ type outcome struct {
 	AcceptedAt  time.Time         `json:"accepted_at,omitzero"`
 }
 
+// withStatus makes an outcome a problem document.
+func (o outcome) withStatus(status int) outcome {
+	o.Title, o.Status = http.StatusText(status), status
+	return o
+}
+
+// httpStatus returns the status of a response that has only this outcome.
+func (o outcome) httpStatus() int { return cmp.Or(o.Status, http.StatusOK) }
+
 // reading is the JSON body of the response to a read. It has a State, or the Reply to a query.
 type reading struct {
 	AgeSeconds *float64 `json:"age_seconds,omitempty"`
@@ -52,6 +62,7 @@ type reading struct {
 	Reply      *any     `json:"reply,omitempty"`
 	State      *any     `json:"state,omitempty"`
 	Version    uint64   `json:"version"`
+	Exists     *bool    `json:"exists,omitempty"`
 }
 
 func (a *API) outcomeOf(kind string, as encoding, res *writv1.SubmitResponse) outcome {
@@ -178,6 +189,15 @@ func problemOf(err error) *model.Error {
 }
 
 func refuse(w http.ResponseWriter, err error) {
+	o, retryAfter := refusalFor(err)
+	if retryAfter > 0 {
+		w.Header().Set("Retry-After", strconv.Itoa(retryAfter))
+	}
+	write(w, o.Status, o)
+}
+
+// refusalFor returns the problem document of an error, and the seconds to wait before a retry.
+func refusalFor(err error) (o outcome, retryAfter int) {
 	e := problemOf(err)
 	status, executed := statusOf(e.Reason)
 	if exact, ok := errors.AsType[*statusError](err); ok {
@@ -187,15 +207,8 @@ func refuse(w http.ResponseWriter, err error) {
 	if _, ok := errors.AsType[unansweredError](err); ok || e.Details[rpc.ExpectedTenantDetail] != "" {
 		executed = "unknown"
 	}
-	if e.RetryAfter > 0 {
-		w.Header().Set("Retry-After", strconv.Itoa(int(math.Ceil(e.RetryAfter.Seconds()))))
-	}
-	writeProblem(w, status, outcome{Executed: executed, Reason: string(e.Reason), Detail: e.Message, Metadata: e.Details})
-}
-
-func writeProblem(w http.ResponseWriter, status int, o outcome) {
-	o.Title, o.Status = http.StatusText(status), status
-	write(w, status, o)
+	o = outcome{Executed: executed, Reason: string(e.Reason), Detail: e.Message, Metadata: e.Details}
+	return o.withStatus(status), int(math.Ceil(e.RetryAfter.Seconds()))
 }
 
 func write(w http.ResponseWriter, status int, v any) {

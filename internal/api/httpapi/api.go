@@ -47,6 +47,8 @@ type Config struct {
 	Console http.Handler
 	// Workers takes over the connections that workers open to the HTTP API. It may be nil.
 	Workers *remote.Pool
+	// ObserveBatched is called for each command of a batch, with the status that it would have got alone. It may be nil.
+	ObserveBatched func(status int, took time.Duration)
 	// Version is the binary's version.
 	Version string
 }

@@ -17,6 +17,9 @@ func CallName(r *http.Request) string {
 		if rest == "openapi.json" {
 			return "openapi"
 		}
+		if rest == batchPath {
+			return "batch"
+		}
 		if r.Method == http.MethodGet && !strings.Contains(rest, "/") {
 			kind, _, _ := strings.Cut(rest, ":")
 			for _, rt := range kindRoutes() {

@@ -15,7 +15,7 @@ import (
 
 // describe builds the OpenAPI description of the node's kinds.
 func (a *API) describe() object {
-	paths, all := object{}, schemas{byName: map[string]object{}, first: map[string]protoreflect.MessageDescriptor{}}
+	paths, all := object{"/v1/" + batchPath: object{"post": batchOperation()}}, schemas{byName: map[string]object{}, first: map[string]protoreflect.MessageDescriptor{}}
 	all.byName["Problem"] = outcomeSchema(object{
 		"title": typed("string"), "status": typed("integer"),
 	})
@@ -111,6 +111,7 @@ func (s schemas) operation(def *model.Definition, rt route, name string, h *mode
 		schema = outcomeSchema(answer)
 	} else {
 		answer["version"], answer["log_index"], answer["age_seconds"] = formatted("integer", "int64"), formatted("integer", "int64"), typed("number")
+		answer["exists"] = object{"type": "boolean", "description": "Whether the entity has a state. It is missing if a node of 0.13.0 has served the read."}
 		schema = object{"type": "object", "properties": answer}
 	}
 	op := object{

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -69,6 +70,8 @@ type options struct {
 	encoding      encoding
 	wait          time.Duration // 0: callTimeout
 }
+
+func (o options) timeout() time.Duration { return cmp.Or(o.wait, callTimeout) }
 
 func optionsOf(query string, allowed []string) (o options, err error) {
 	// Treat "+" literally, not as an encoded space: no value contains a space, and few clients escape the "+"
@@ -156,15 +159,21 @@ func readBody(r *http.Request, limit string, maximum int) ([]byte, error) {
 	return body, nil
 }
 
-// message reads the body as the message that a handler takes. If a command does not fit its kind's current
-// version, message sets c.refusal, and returns a command that can only be replayed.
-func (a *API) message(r *http.Request, c *call) (*anypb.Any, error) {
+// body reads the body of a command, a query or a batch.
+func (a *API) body(r *http.Request) ([]byte, error) {
 	body, err := readBody(r, "gateway.Message", a.cfg.Limits.Message)
 	// Most clients read no response before they have sent their whole request, and would see only a broken connection.
 	// The call's read deadline limits this.
 	if model.ReasonOf(err) == model.TooLarge && r.Header.Get("Expect") == "" {
 		_, _ = io.Copy(io.Discard, r.Body) // the answer is the same
 	}
+	return body, err
+}
+
+// message reads a body as the message that a handler takes. If a command does not fit its kind's current
+// version, message sets c.refusal, and returns a command that can only be replayed.
+func (a *API) message(c *call, read func() ([]byte, error)) (*anypb.Any, error) {
+	body, err := read()
 	if err != nil {
 		return nil, err
 	}

@@ -39,10 +39,14 @@ func newRoutes() []route {
 	return []route{
 		{"read", "Read the state", http.MethodGet, "", read, false, false, (*API).read},
 		{"query", "Ask a query", http.MethodPost, "/*/query", read, false, true, (*API).read},
-		{"submit", "Send a command, once for each key", http.MethodPost, "/*", []string{"issued_at", "if_version", "no_wait", "wait", encodingParameter}, true, true, (*API).submit},
+		submitRoute(),
 		{"outcome", "Ask what became of a key", http.MethodGet, "/*/outcome", issued, true, false, (*API).outcome},
 		{"cancel", "Make sure that a key is never executed", http.MethodPost, "/*/cancel", []string{"issued_at", "wait"}, true, false, (*API).cancel},
 	}
+}
+
+func submitRoute() route {
+	return route{"submit", "Send a command, once for each key", http.MethodPost, "/*", []string{"issued_at", "if_version", "no_wait", "wait", encodingParameter}, true, true, (*API).submit}
 }
 
 // messages returns the names of the kind's commands or queries, whichever this route serves, and a function
@@ -65,6 +69,24 @@ type call struct {
 	// refusal is set if the command cannot be executed. It is the answer unless the key has an outcome.
 	refusal error
 }
+
+// envelope is what a call says besides its path and its body. It is a request, or a line of a batch.
+type envelope interface {
+	options(rt route) (options, error)
+	key(optional bool) (string, error)
+}
+
+// requestEnvelope is the envelope of a request with one call.
+type requestEnvelope struct{ *http.Request }
+
+func (r requestEnvelope) options(rt route) (options, error) {
+	if err := checkConditions(r.Request, rt); err != nil {
+		return options{}, err
+	}
+	return optionsOf(r.URL.RawQuery, rt.parameters)
+}
+
+func (r requestEnvelope) key(optional bool) (string, error) { return keyOf(r.Header, optional) }
 
 const paths = "commands go to POST /v1/{kind}/{id}/{command}, reads to GET /v1/{kind}/{id}, with a / in an id written as %2F; GET /v1/openapi.json lists all calls"
 
@@ -89,6 +111,9 @@ func (a *API) client(w http.ResponseWriter, r *http.Request, path string) error 
 		write(w, http.StatusOK, a.describe())
 		return nil
 	}
+	if path == batchPath {
+		return a.batch(w, r.WithContext(ctx), id.Tenant)
+	}
 	if r.Method == http.MethodGet && path != "" && !strings.Contains(path, "/") {
 		return a.ofKind(w, r.WithContext(ctx), path)
 	}
@@ -100,17 +125,9 @@ func (a *API) client(w http.ResponseWriter, r *http.Request, path string) error 
 		w.Header().Set("Allow", rt.method)
 		return invalid(http.StatusMethodNotAllowed, "this path takes %s: %s", rt.method, paths)
 	}
-	c, err := a.check(r, rt, parts)
-	if err != nil && a.deployed(parts[0]) {
-		if err = a.catchUp(); err == nil {
-			c, err = a.check(r, rt, parts)
-		}
-	}
+	c, err := a.resolve(requestEnvelope{r}, rt, parts)
 	if err != nil {
-		c = a.removed(r, rt, parts, err)
-		if c == nil {
-			return err
-		}
+		return err
 	}
 	c.caller = id
 	c.echo(w.Header())
@@ -119,12 +136,16 @@ func (a *API) client(w http.ResponseWriter, r *http.Request, path string) error 
 		ctx, cancel = context.WithTimeout(ctx, c.wait)
 		defer cancel()
 	}
-	deadline, _ := ctx.Deadline()
-	ref := model.Ref{Tenant: id.Tenant, Kind: parts[0], ID: parts[1]}
-	if err := a.cfg.Service.Shed(ref, c.key, deadline); err != nil {
+	if err := a.shed(ctx, c); err != nil {
 		return err
 	}
 	return rt.serve(a, w, r.WithContext(ctx), c)
+}
+
+// shed returns an error if the node is too busy for a call.
+func (a *API) shed(ctx context.Context, c *call) error {
+	deadline, _ := ctx.Deadline()
+	return a.cfg.Service.Shed(model.Ref{Tenant: c.caller.Tenant, Kind: c.entity.GetKind(), ID: c.entity.GetId()}, c.key, deadline)
 }
 
 // findRoute returns the route of a path, and the path's unescaped segments: the kind, the id and the rest.
@@ -164,16 +185,29 @@ func (a *API) deployed(kind string) bool {
 
 func (a *API) catchUp() error { return a.cfg.Registry.CatchUp() }
 
-func (a *API) check(r *http.Request, rt route, parts []string) (*call, error) {
+// resolve validates a call. parts are the segments of its path.
+func (a *API) resolve(e envelope, rt route, parts []string) (*call, error) {
+	c, err := a.check(e, rt, parts)
+	if err != nil && a.deployed(parts[0]) {
+		if err = a.catchUp(); err == nil {
+			c, err = a.check(e, rt, parts)
+		}
+	}
+	if err != nil {
+		if c = a.removed(e, rt, parts, err); c == nil {
+			return nil, err
+		}
+	}
+	return c, nil
+}
+
+func (a *API) check(e envelope, rt route, parts []string) (*call, error) {
 	c := &call{entity: &writv1.EntityRef{Kind: parts[0], Id: parts[1]}}
 	def, err := a.kind(parts[0])
 	if err != nil {
 		return nil, err
 	}
-	if err := checkConditions(r, rt); err != nil {
-		return nil, err
-	}
-	if c.options, err = optionsOf(r.URL.RawQuery, rt.parameters); err != nil || len(parts) == 2 {
+	if c.options, err = e.options(rt); err != nil || len(parts) == 2 {
 		return c, err
 	}
 	names, find := rt.messages(def)
@@ -189,7 +223,7 @@ func (a *API) check(r *http.Request, rt route, parts []string) (*call, error) {
 		if err := c.handler.Admit(model.Caller{}); err != nil {
 			return nil, err
 		}
-		c.key, err = keyOf(r.Header, c.handler.AtLeastOnce)
+		c.key, err = e.key(c.handler.AtLeastOnce)
 	}
 	return c, err
 }
@@ -201,20 +235,20 @@ func checkConditions(r *http.Request, rt route) error {
 	case r.Header.Get("If-Match") != "":
 		return model.Errorf(model.Invalid, "If-Match is not used here: give the parameter if_version")
 	case r.Header.Get("If-None-Match") != "" && isCommand:
-		return model.Errorf(model.Invalid, "If-None-Match is not used here: to execute a command only if its entity is new, give the parameter if_version=0")
+		return model.Errorf(model.Invalid, "If-None-Match is not used here: if_version=0 executes a command only if its entity has had no message, not even a rejected one; to create an entity once, let its handler check whether it exists")
 	}
 	return nil
 }
 
 // removed returns the call for a refused request if its command, or its kind, has been removed. Otherwise it
 // returns nil.
-func (a *API) removed(r *http.Request, rt route, parts []string, refusal error) *call {
-	if e, ok := errors.AsType[*statusError](refusal); !ok || e.status != http.StatusNotFound || !rt.keyed || checkConditions(r, rt) != nil {
+func (a *API) removed(e envelope, rt route, parts []string, refusal error) *call {
+	if exact, ok := errors.AsType[*statusError](refusal); !ok || exact.status != http.StatusNotFound || !rt.keyed {
 		return nil
 	}
 	name, unknown := commandjson.FullName(parts[2], a.cfg.Registry.KeyedCommands(parts[0]))
-	key, badKey := keyOf(r.Header, false)
-	options, badOption := optionsOf(r.URL.RawQuery, rt.parameters)
+	key, badKey := e.key(false)
+	options, badOption := e.options(rt)
 	if cmp.Or(unknown, badKey, badOption) != nil {
 		return nil
 	}
@@ -230,33 +264,42 @@ func (c *call) refused(err error) error {
 }
 
 func (a *API) submit(w http.ResponseWriter, r *http.Request, c *call) error {
-	if err := a.cfg.Service.Authorize(r.Context(), c.caller, gateway.Call{
-		Method: "Submit", Permission: auth.Write, Entity: c.entity, Command: c.message,
-	}); err != nil {
-		return err
-	}
-	command, err := a.message(r, c)
+	o, err := a.execute(r.Context(), c, func() ([]byte, error) { return a.body(r) })
 	if err != nil {
 		return err
 	}
-	res, err := a.cfg.Service.SubmitAs(r.Context(), c.caller.Tenant, c.caller.Caller(), &writv1.SubmitRequest{
-		Entity: c.entity, IdempotencyKey: c.key, Command: command, IssuedAt: c.issuedAt, IfVersion: c.ifVersion, NoWait: c.noWait,
-	})
-	if refusal := a.cfg.Service.Reauthorize(r.Context(), c.caller, auth.Write, c.entity.GetKind()); refusal != nil {
-		return refusal
-	}
-	if err != nil {
-		return c.refused(err)
-	}
-	if res.GetReplayed() {
+	if o.Replayed {
 		w.Header().Set(replayedHeader, "true")
 	}
-	if rejection := rpc.RejectionOf(res); rejection != nil {
-		writeProblem(w, rejectionStatus(rejection), a.outcomeOf(c.entity.GetKind(), c.encoding, res))
-		return nil
-	}
-	write(w, http.StatusOK, a.outcomeOf(c.entity.GetKind(), c.encoding, res))
+	write(w, o.httpStatus(), o)
 	return nil
+}
+
+// execute authorizes a command, and then reads and executes it. A rejection is an outcome, not an error.
+func (a *API) execute(ctx context.Context, c *call, body func() ([]byte, error)) (outcome, error) {
+	if err := a.cfg.Service.Authorize(ctx, c.caller, gateway.Call{
+		Method: "Submit", Permission: auth.Write, Entity: c.entity, Command: c.message,
+	}); err != nil {
+		return outcome{}, err
+	}
+	command, err := a.message(c, body)
+	if err != nil {
+		return outcome{}, err
+	}
+	res, err := a.cfg.Service.SubmitAs(ctx, c.caller.Tenant, c.caller.Caller(), &writv1.SubmitRequest{
+		Entity: c.entity, IdempotencyKey: c.key, Command: command, IssuedAt: c.issuedAt, IfVersion: c.ifVersion, NoWait: c.noWait,
+	})
+	if refusal := a.cfg.Service.Reauthorize(ctx, c.caller, auth.Write, c.entity.GetKind()); refusal != nil {
+		return outcome{}, refusal
+	}
+	if err != nil {
+		return outcome{}, c.refused(err)
+	}
+	o := a.outcomeOf(c.entity.GetKind(), c.encoding, res)
+	if rejection := rpc.RejectionOf(res); rejection != nil {
+		o = o.withStatus(rejectionStatus(rejection))
+	}
+	return o, nil
 }
 
 func (a *API) read(w http.ResponseWriter, r *http.Request, c *call) (err error) {
@@ -265,7 +308,7 @@ func (a *API) read(w http.ResponseWriter, r *http.Request, c *call) (err error) 
 		req.Consistency = writv1.Consistency_STALE
 	}
 	if c.handler != nil {
-		if req.Query, err = a.message(r, c); err != nil {
+		if req.Query, err = a.message(c, func() ([]byte, error) { return a.body(r) }); err != nil {
 			return err
 		}
 	}
@@ -273,7 +316,7 @@ func (a *API) read(w http.ResponseWriter, r *http.Request, c *call) (err error) 
 	if err != nil {
 		return rpc.FromStatus(r.Context(), err, true)
 	}
-	answer := reading{State: new(a.encoded(c.entity.GetKind(), c.encoding, res.GetState())), Version: res.GetVersion()}
+	answer := reading{State: new(a.encoded(c.entity.GetKind(), c.encoding, res.GetState())), Version: res.GetVersion(), Exists: res.Exists}
 	if c.handler != nil {
 		answer.State, answer.Reply = nil, answer.State
 	}

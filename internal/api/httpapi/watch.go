@@ -34,7 +34,7 @@ func (a *API) watch(w http.ResponseWriter, r *http.Request, s search) error {
 	event := func(head string, data any) error {
 		if !begun {
 			_ = control.SetReadDeadline(time.Time{})
-			setStreamHeaders(w.Header())
+			setStreamHeaders(w.Header(), eventStream)
 			begun = true
 		}
 		_ = control.SetWriteDeadline(time.Now().Add(callTimeout))
@@ -53,8 +53,8 @@ func (a *API) watch(w http.ResponseWriter, r *http.Request, s search) error {
 	return nil
 }
 
-func setStreamHeaders(h http.Header) {
-	h.Set("Content-Type", eventStream)
+func setStreamHeaders(h http.Header, contentType string) {
+	h.Set("Content-Type", contentType)
 	h.Set("Cache-Control", "no-store")
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("X-Accel-Buffering", "no") // otherwise nginx buffers the events
@@ -87,7 +87,7 @@ func (a *API) askToReconnect(w http.ResponseWriter, r *http.Request, err error) 
 	if cursor := r.Header.Get("Last-Event-ID"); cursor != "" {
 		head += "\nid: " + cursor // an event without an id may reset the client's position
 	}
-	setStreamHeaders(w.Header())
+	setStreamHeaders(w.Header(), eventStream)
 	_ = writeEvent(w, head, object{"reason": e.Reason, "detail": e.Message}) // the client may be gone
 	return true
 }

@@ -82,6 +82,11 @@ func (m *Metrics) CountCacheMiss() {
 // MeasureHTTP makes a server count and time its responses.
 func (m *Metrics) MeasureHTTP(server *http.Server) { m.requests.http(server) }
 
+// ObserveBatched counts and times a command of an HTTP batch, as if it had come alone.
+func (m *Metrics) ObserveBatched(status int, took time.Duration) {
+	m.requests.answered("submit", status, took)
+}
+
 // ObserveGRPC is a gateway.Observer.
 func (m *Metrics) ObserveGRPC(method string, code codes.Code, took time.Duration) {
 	m.requests.grpc(method, code, took)

@@ -38,7 +38,7 @@ type requestSeries struct {
 func newRequests() *requests {
 	r := &requests{
 		total: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "writ_requests_total", Help: "Requests that this node has answered. Each call on a client's stream counts as a Submit or a Read.",
+			Name: "writ_requests_total", Help: "Requests that this node has answered. Each call on a client's stream counts as a Submit or a Read, and each command of a batch as a submit.",
 		}, []string{"protocol", "method", "code"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "writ_request_seconds", Help: "Request latency; for HTTP, until the first byte of the response. Excludes gRPC streams, but includes each call sent on one.",
@@ -118,15 +118,19 @@ func (a *meteredResponse) count(status int) {
 		return
 	}
 	a.counted = true
-	method := cmp.Or(httpapi.CallName(a.request), a.request.Pattern, "other")
-	s, took := a.requests.series("http", method, status, true), time.Since(a.began)
+	a.requests.answered(cmp.Or(httpapi.CallName(a.request), a.request.Pattern, "other"), status, time.Since(a.began))
+}
+
+// answered records an HTTP request, or a command of a batch.
+func (r *requests) answered(method string, status int, took time.Duration) {
+	s := r.series("http", method, status, true)
 	s.total.Inc()
 	s.seconds.Observe(took.Seconds())
 	if status != http.StatusTooManyRequests && (method == "submit" || method == "read") {
-		a.requests.noteSpeed(took)
+		r.noteSpeed(took)
 	}
 	if method == "submit" {
-		a.requests.history.command(took, status == http.StatusTooManyRequests, status >= http.StatusInternalServerError)
+		r.history.command(took, status == http.StatusTooManyRequests, status >= http.StatusInternalServerError)
 	}
 }
 
