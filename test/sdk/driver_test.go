@@ -80,11 +80,12 @@ type call struct {
 	Index     string   `json:"index,omitempty"`
 	Value     string   `json:"value,omitempty"`
 	Cursor    string   `json:"cursor,omitempty"`
+	Count     int      `json:"count,omitempty"`
 }
 
 type result struct {
 	Error, Reason, Key, State, Executed, ID, Cursor string
-	Replayed                                        bool
+	Replayed, Exists                                bool
 	Attempts, Count                                 int
 	Metadata                                        map[string]string
 	Entities                                        []result
@@ -101,7 +102,7 @@ func (d driver) stream(c call) iter.Seq[result] {
 	}
 	if c.Token == "" {
 		role := secured.Read
-		if c.Op == "submit" || c.Op == "cancel" {
+		if c.Op == "submit" || c.Op == "many" || c.Op == "cancel" {
 			role = secured.Application
 		}
 		c.Token = d.credentials.Token(role)

@@ -83,6 +83,8 @@ func TestClients(t *testing.T) {
 	each("keys", keys)
 	each("lost responses", lostResponses)
 	each("deferred replies", deferredReplies)
+	each("batches", batches)
+	each("existence", existence)
 	each("lists", lists)
 	each("watch", watch)
 	each("tokens and TLS", secure.test)

@@ -74,7 +74,7 @@ class ReaderTest(unittest.IsolatedAsyncioTestCase):
             theirs.shutdown(socket.SHUT_WR)
             connection = _streams.Connection(cluster.nodes[0], *await asyncio.open_connection(sock=ours))
             try:
-                return (await _streams.within(60, connection.exchange(call))).body
+                return (await connection.exchange(call, 60)).body
             except _retry.TransportError as error:
                 self.assertNotIsInstance(error.__cause__, asyncio.TimeoutError, response)
             finally:

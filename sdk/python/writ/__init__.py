@@ -11,6 +11,7 @@ from pkgutil import extend_path as _extend_path
 
 from ._app import App
 from ._async import AsyncClient
+from ._batch import BatchItem
 from ._codec import marshal, unmarshal
 from ._context import (
     Address,
@@ -30,7 +31,7 @@ from ._context import (
 )
 from ._cron import check_calendar
 from ._declarations import AsJson, Empty, FormerNames, Required, skip_revalidation
-from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritError
+from ._errors import BatchError, NotExecutedError, OutcomeUnknownError, RejectedError, WritError
 from ._functions import Notice, SinkCall
 from ._json import Json, decode
 from ._kind import Command, Kind, Query, Requester, Saga, Sink, Source
@@ -65,6 +66,8 @@ __all__ = [
     "App",
     "AsJson",
     "AsyncClient",
+    "BatchError",
+    "BatchItem",
     "Callee",
     "Caller",
     "Changes",

@@ -1,6 +1,7 @@
 """The client for asyncio."""
 
 import asyncio
+import builtins
 import os
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
@@ -10,6 +11,7 @@ from uuid import UUID
 
 from . import _dial as dial
 from . import _requests as requests
+from ._batch import Batches, Items
 from ._context import Journal
 from ._json import decode
 from ._kind import Command, Kind, Query
@@ -87,6 +89,16 @@ class AsyncClient:
         )
         return await self._run_as(request, lambda outcome: decode(command.reply, outcome.reply), timeout)
 
+    async def call_many[S, C, T](
+        self, command: Command[S, C, T], items: Items[C], *, timeout: float | None = None
+    ) -> builtins.list[T]:
+        """Sends many commands of one type in few requests. See Client.call_many."""
+        batches = Batches(self._cluster, command, items, self._timeout if timeout is None else timeout)
+        for batch in batches:
+            with batch:
+                await self._complete(batch)
+        return batches.replies()
+
     async def ask[S, C, T](self, query: Query[S, C, T], id: str, message: C, *, stale: bool = False) -> T:
         """Runs a query that an App declares, and returns its typed reply."""
         request = requests.query(query.kind.name, id, requests.name_of(message.__class__), None, None, stale)
@@ -95,6 +107,12 @@ class AsyncClient:
     async def get[S](self, kind: Kind[S], id: str, *, stale: bool = False) -> S:
         """Returns the typed state of an entity whose kind an App declares."""
         return (await self.get_versioned(kind, id, stale=stale))[0]
+
+    async def find[S](self, kind: Kind[S], id: str, *, stale: bool = False) -> S | None:
+        """Is like get, but returns None if the entity does not exist. See Reply.exists."""
+        request = requests.typed(requests.read(kind.name, id, None, stale))
+        state, reply = await self._run_as(request, lambda reply: (decode(kind.state, reply.value), reply))
+        return state if reply.exists else None
 
     async def get_versioned[S](self, kind: Kind[S], id: str, *, stale: bool = False) -> tuple[S, int]:
         """Is like get, and also returns the version, for if_version."""
@@ -224,6 +242,9 @@ class AsyncClient:
 
     async def _run_as[T, U](self, request: Request[T], convert: Callable[[T], U], timeout: float | None = None) -> U:
         call = Call(self._cluster, request, self._timeout if timeout is None else timeout)
+        return call.decode(convert, await self._complete(call))
+
+    async def _complete[T](self, call: Call[T]) -> T:
         openings: dial.Openings[Connection] = dial.Openings()
         with closing(openings):
             while True:
@@ -234,7 +255,7 @@ class AsyncClient:
                     await _sleep(call.failed(error))
                     continue
                 if result := call.result(response):
-                    return call.decode(convert, result[0])
+                    return result[0]
                 await _sleep(call.refused(response))
 
     async def _attempt[T](self, call: Call[T], openings: dial.Openings[Connection]) -> Response:
@@ -243,7 +264,7 @@ class AsyncClient:
         try:
             idle = None if call.needs_new_connection else pool.take(node)
             connection = idle or await Connection.open(openings, call, node, limit)
-            response = await within(limit, connection.exchange(call))
+            response = await connection.exchange(call, limit)
             call.check_subject(response)
         except BaseException as error:
             call.unanswered()  # also if the caller's own timeout has cancelled the task

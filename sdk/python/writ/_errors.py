@@ -4,7 +4,7 @@ from datetime import datetime
 
 
 class WritError(Exception):
-    """A call has failed. A command always raises one of the three subclasses."""
+    """A call has failed. A command always raises RejectedError, NotExecutedError or OutcomeUnknownError."""
 
     def __init__(self, reason: str, detail: str = "", metadata: dict[str, str] | None = None) -> None:
         super().__init__(reason, detail, metadata)
@@ -47,3 +47,12 @@ class OutcomeUnknownError(WritError):
     def __str__(self) -> str:
         key = "" if self.key is None else f" with key {self.key!r}"
         return f"the command{key} may have taken effect: {super().__str__()}"
+
+
+class BatchError(WritError):
+    """Some commands of call_many have failed. The others were executed. Its reason is that of the first failure."""
+
+    results: list[object]
+    """The reply or the error of each command, in the order of the input."""
+    errors: dict[int, WritError]
+    """The errors by their places in the input. Each is what call would have raised, with its key and issued_at."""

@@ -15,20 +15,34 @@ from ._results import Changes, Entity, JournalEntry, JournalPage, KeyOutcome, Ou
 from ._retry import Body, Call, Cluster, Request, Response, integer, parse_object, printable, stored_error
 
 
-def _path(*segments: str, suffix: str = "", **parameters: str | int | None) -> str:
+def check_names(*segments: str) -> None:
     if not all(isinstance(s, str) and s for s in segments):
         raise ValueError(f"the kind, id and message name must be strings that are not empty: got {segments}")
+
+
+def _path(*segments: str, suffix: str = "", **parameters: str | int | None) -> str:
+    check_names(*segments)
     given = {k: "true" if v is True else v for k, v in parameters.items() if v is not None and v is not False}
     # Dots are escaped too, so that the ids "." and ".." are not taken for directories.
     escaped = (quote(s, safe="") if s.strip(".") else s.replace(".", "%2E") for s in segments)
     return "/v1/" + "/".join(escaped) + suffix + ("?" + urlencode(given) if given else "")
 
 
-def _key_header(key: str) -> dict[str, str]:
+def _checked_key(key: str) -> str:
     if not isinstance(key, str):
         raise TypeError(f"the idempotency key is a {type(key).__name__}: convert it with str()")
+    return printable("the idempotency key", key)
+
+
+def key_of(given: str | uuid.UUID | None) -> str:
+    """Returns a command's idempotency key, which it generates if none is given."""
+    key = uuid.uuid4() if given is None else given
+    return str(key) if isinstance(key, uuid.UUID) else _checked_key(key)
+
+
+def _key_header(key: str) -> dict[str, str]:
     # The quoted form keeps commas, spaces and words such as "null" unambiguous.
-    return {"Idempotency-Key": json.dumps(printable("the idempotency key", key))}
+    return {"Idempotency-Key": json.dumps(_checked_key(key))}
 
 
 def name_of(cls: type) -> str:
@@ -37,13 +51,21 @@ def name_of(cls: type) -> str:
 
 def typed[T](request: Request[T], message: object = None) -> Request[T]:
     """Makes a request carry protobuf, which matches fields by their numbers as workers do."""
+    body = None if message is None else protobuf_of(message)
+    if message is not None and body is None:
+        return dataclasses.replace(request, body=encode(message))
     path = request.path + ("&" if "?" in request.path else "?") + "encoding=protobuf"
+    return dataclasses.replace(request, path=path, body=body)
+
+
+def protobuf_of(message: object) -> bytes | None:
+    """Encodes a message, or returns None if it must be sent as JSON."""
     try:
-        return dataclasses.replace(request, path=path, body=None if message is None else marshal(message))
+        return marshal(message)
     except FieldError:  # the value of a JSON field would be changed
         raise
     except ValueError:  # the node converts a value of another type, such as "5", or refuses it as INVALID
-        return dataclasses.replace(request, body=encode(message))
+        return None
 
 
 def _message(message: object, fields: object) -> tuple[str, bytes]:
@@ -71,8 +93,7 @@ def submit(
     if_version: int | None,
 ) -> Request[Outcome]:
     name, body = _message(command, fields)
-    key = uuid.uuid4() if key is None else key
-    used = str(key) if isinstance(key, uuid.UUID) else key
+    used = key_of(key)
     issued_at = issued_at or datetime.now(UTC)
     path = _path(kind, id, name, issued_at=format_time(issued_at), if_version=if_version)
     return Request(
@@ -103,17 +124,20 @@ def ask(
     return Request("GET" if what == "outcome" else "POST", path, parse, _key_header(key), subject=(f"{kind}/{id}", key))
 
 
+def _reply(body: Body, name: str) -> Reply:
+    exists = body.get("exists")
+    return Reply(body[name], integer(body, "version"), exists if isinstance(exists, bool) else None)
+
+
 def read(kind: str, id: str, min_version: int | None, stale: bool) -> Request[Reply]:
     path = _path(kind, id, min_version=min_version, stale=stale)
-    return Request("GET", path, lambda b, _: Reply(b["state"], integer(b, "version")), subject=(f"{kind}/{id}", ""))
+    return Request("GET", path, lambda b, _: _reply(b, "state"), subject=(f"{kind}/{id}", ""))
 
 
 def query(kind: str, id: str, query: object, fields: object, min_version: int | None, stale: bool) -> Request[Reply]:
     name, body = _message(query, fields)
     path = _path(kind, id, name, "query", min_version=min_version, stale=stale)
-    return Request(
-        "POST", path, lambda b, _: Reply(b["reply"], integer(b, "version")), body=body, subject=(f"{kind}/{id}", "")
-    )
+    return Request("POST", path, lambda b, _: _reply(b, "reply"), body=body, subject=(f"{kind}/{id}", ""))
 
 
 def _selection(s: Selection) -> dict[str, str | int | None]:

@@ -1,10 +1,10 @@
 """The results of calls."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Literal
 
-from ._errors import OutcomeUnknownError, RejectedError
+from ._errors import OutcomeUnknownError, RejectedError, WritError
 from ._json import Json
 
 
@@ -41,7 +41,19 @@ class Reply:
 
     value: Json
     version: int
-    """0 if the entity has never received a command or an event."""
+    """0 if the entity has never received a command or an event. A rejection raises it too."""
+    _exists: bool | None = field(default=None, repr=False, compare=False)
+
+    @property
+    def exists(self) -> bool:
+        """Whether the entity has a state. It has none if it is new or deleted, or if all its messages were rejected.
+
+        It raises WritError if a node of 0.13.0 has served the read.
+        """
+        if self._exists is None:
+            detail = "the node has not said whether the entity exists: upgrade all nodes to 0.14.0 or later"
+            raise WritError("NOT_EXECUTED", detail)
+        return self._exists
 
 
 @dataclass(frozen=True)

@@ -20,6 +20,8 @@ from ._token import TokenSource, authorization
 from ._tracing import current_traceparent
 
 Body = dict[str, Json]
+Problem = tuple[str, str, dict[str, str]]
+"""The reason, the detail and the metadata of an error."""
 
 log = logging.getLogger("writ")
 
@@ -163,17 +165,22 @@ class TransportError(Exception):
 def stored_error(body: Body) -> RejectedError | OutcomeUnknownError:
     """Converts a stored rejection. An unfinished deferred reply is stored as one, but may have taken effect."""
     if body.get("executed") != "no":
-        return OutcomeUnknownError(*_problem(body))
-    error = RejectedError(*_problem(body))
+        return OutcomeUnknownError(*problem_of(body))
+    error = RejectedError(*problem_of(body))
     error.replayed, error.version = body.get("replayed") is True, integer(body, "version")
     error.not_compared = body.get("not_compared") is True
     return error
 
 
-def _problem(body: Body) -> tuple[str, str, dict[str, str]]:
+def problem_of(body: Body) -> Problem:
     metadata = body.get("metadata")
     details = {name: str(value) for name, value in metadata.items()} if isinstance(metadata, dict) else {}
     return str(body.get("reason", "")), str(body.get("detail", "")), details
+
+
+def waits_for_entity(problem: Problem) -> bool:
+    """Reports whether a refusal is the entity's own answer, which is no sign of a failure or of overload."""
+    return problem[0] == "NOT_YET" or "pending_until" in problem[2]
 
 
 def _refuses_token(status: int, body: Body | None) -> bool:
@@ -264,7 +271,11 @@ class Call[T]:
         """Returns the node and the time limit of the next attempt."""
         self._attempts += 1
         self._attempt_began = time.monotonic()
-        return self._cluster.nodes[self._index], max(0.001, min(self._attempt_limit, self._deadline - time.monotonic()))
+        return self._cluster.nodes[self._index], self.limit()
+
+    def limit(self) -> float:
+        """Returns for how long the current attempt may wait for the node."""
+        return max(0.001, min(self._attempt_limit, self._deadline - time.monotonic()))
 
     def connected_to(self, node: Node) -> None:
         """Continues the attempt on a node, whose slow connection may be from an earlier attempt."""
@@ -338,13 +349,13 @@ class Call[T]:
         if body.get("rejected"):
             self._answered()
             raise self._describe(stored_error(body))
-        if "Writ-Expected-Tenant" in self.headers and "expected_tenant" in (metadata := _problem(body)[2]):
+        if "Writ-Expected-Tenant" in self.headers and "expected_tenant" in (metadata := problem_of(body)[2]):
             # The node has refused this attempt, but cannot know of the earlier ones.
             self._cluster.own_tenant = quote(metadata.get("tenant", ""), safe="")
-            return self._retry(_problem(body), not self._in_doubt, same_node=True)
+            return self._retry(problem_of(body), not self._in_doubt, same_node=True)
         self._doubt(body["executed"] == "unknown", response.tenant)
         wait = float(response.retry_after) if response.retry_after and response.retry_after.isdecimal() else 0
-        return self._retry(_problem(body), str(body["reason"]) in RETRIED, wait)
+        return self._retry(problem_of(body), str(body["reason"]) in RETRIED, wait)
 
     def failed(self, error: TransportError) -> Iterator[float]:
         self._doubt(error.sent)
@@ -363,18 +374,15 @@ class Call[T]:
         if may_be_executed and tenant and self._keeps_tenant:
             self._tenant = tenant
 
-    def _retry(
-        self, problem: tuple[str, str, dict[str, str]], helps: bool, wait: float = 0, same_node: bool = False
-    ) -> Iterator[float]:
+    def _retry(self, problem: Problem, helps: bool, wait: float = 0, same_node: bool = False) -> Iterator[float]:
         """Yields pauses until the retry budget allows another attempt."""
-        reason, _, metadata = problem
         now = time.monotonic()
         # An attempt that has timed out may have waited for a deferred reply, and its growing limit bounds the load.
-        if not helps or reason == "NOT_YET" or "pending_until" in metadata or now - self._attempt_began >= MIN_ATTEMPT:
+        if not helps or waits_for_entity(problem) or now - self._attempt_began >= MIN_ATTEMPT:
             self._answered()
         else:
             self._failing_since = self._failing_since or now
-            self._needs_token |= reason == "OVERLOADED" or now - self._failing_since > FAILOVER_PERIOD
+            self._needs_token |= problem[0] == "OVERLOADED" or now - self._failing_since > FAILOVER_PERIOD
         if not same_node:
             self._index = (self._index + 1) % len(self._cluster.nodes)
         wait += random.uniform(0, self._pause)

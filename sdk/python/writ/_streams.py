@@ -5,6 +5,7 @@ import os
 from collections.abc import AsyncGenerator, Awaitable
 
 from . import _dial as dial
+from ._batch import Batch
 from ._retry import MAX_IDLE, Call, Node, Response, TransportError
 from ._tls import context_of
 
@@ -59,7 +60,17 @@ class Connection:
         closed = self._reader.at_eof() or self._writer.is_closing()
         return not closed and self._left == 0 and self._headers.get("connection", "").lower() != "close"
 
-    async def exchange[T](self, call: Call[T]) -> Response:
+    async def exchange[T](self, call: Call[T], timeout: float) -> Response:
+        """Sends a request and reads its response. A batch may take longer than the timeout, while lines arrive."""
+        if not isinstance(call, Batch):
+            return await within(timeout, self._exchange(call))
+        await within(timeout, self.send(call))
+        if call.has_lines(self.status, self._headers.get("content-type")):
+            while piece := await within(call.limit(), self._piece()):
+                call.feed(piece)
+        return await within(call.limit(), self.read())
+
+    async def _exchange[T](self, call: Call[T]) -> Response:
         await self.send(call)
         return await self.read()
 

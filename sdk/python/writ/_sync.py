@@ -1,5 +1,6 @@
 """The blocking client."""
 
+import builtins
 import http.client
 import os
 import ssl
@@ -13,6 +14,7 @@ from uuid import UUID
 
 from . import _dial as dial
 from . import _requests as requests
+from ._batch import Batch, Batches, Items
 from ._context import Journal
 from ._json import decode
 from ._kind import Command, Kind, Query
@@ -107,6 +109,24 @@ class Client:
         )
         return self._run_as(request, lambda outcome: decode(command.reply, outcome.reply), timeout)
 
+    def call_many[S, C, T](
+        self, command: Command[S, C, T], items: Items[C], *, timeout: float | None = None
+    ) -> builtins.list[T]:
+        """Sends many commands of one type in few requests, and returns their replies in the order of the input.
+
+        Each item is a tuple (id, message, key), or a BatchItem. The commands run in no order, even for one entity,
+        and each succeeds or fails by itself. If any has failed, it raises BatchError, which has all results.
+
+        It reads and checks the whole input first, up to a million commands. It then sends up to 1,000 at a time, and
+        retries those that need it until the timeout, which begins anew for each such part. If a whole part gets
+        no outcome, the rest is not sent.
+        """
+        batches = Batches(self._cluster, command, items, self._timeout if timeout is None else timeout)
+        for batch in batches:
+            with batch:
+                self._complete(batch)
+        return batches.replies()
+
     def ask[S, C, T](self, query: Query[S, C, T], id: str, message: C, *, stale: bool = False) -> T:
         """Runs a query that an App declares, and returns its typed reply."""
         request = requests.query(query.kind.name, id, requests.name_of(message.__class__), None, None, stale)
@@ -115,6 +135,12 @@ class Client:
     def get[S](self, kind: Kind[S], id: str, *, stale: bool = False) -> S:
         """Returns the typed state of an entity whose kind an App declares."""
         return (self.get_versioned(kind, id, stale=stale))[0]
+
+    def find[S](self, kind: Kind[S], id: str, *, stale: bool = False) -> S | None:
+        """Is like get, but returns None if the entity does not exist. See Reply.exists."""
+        request = requests.typed(requests.read(kind.name, id, None, stale))
+        state, reply = self._run_as(request, lambda reply: (decode(kind.state, reply.value), reply))
+        return state if reply.exists else None
 
     def get_versioned[S](self, kind: Kind[S], id: str, *, stale: bool = False) -> tuple[S, int]:
         """Is like get, and also returns the version, for if_version."""
@@ -233,6 +259,9 @@ class Client:
 
     def _run_as[T, U](self, request: Request[T], convert: Callable[[T], U], timeout: float | None = None) -> U:
         call = Call(self._cluster, request, self._timeout if timeout is None else timeout)
+        return call.decode(convert, self._complete(call))
+
+    def _complete[T](self, call: Call[T]) -> T:
         openings: dial.Openings[_Connection] = dial.Openings()
         with closing(openings):
             while True:
@@ -243,7 +272,7 @@ class Client:
                     _sleep(call.failed(error))
                     continue
                 if result := call.result(response):
-                    return call.decode(convert, result[0])
+                    return result[0]
                 _sleep(call.refused(response))
 
     def _attempt[T](self, call: Call[T], openings: dial.Openings[_Connection]) -> Response:
@@ -251,7 +280,7 @@ class Client:
         idle = None if call.needs_new_connection else self._pool.take(node)
         connection = idle or _open(openings, call, node, limit)
         try:
-            response = _read(_send(connection, call, limit))
+            response = _exchange(connection, call, limit)
             call.check_subject(response)
         except BaseException as error:
             connection.close()
@@ -363,6 +392,21 @@ def _send[T](connection: _Connection, call: Call[T], timeout: float) -> http.cli
     except _IO_ERRORS as error:
         dial.suspect(connection.peer)
         raise TransportError(error, sent=True) from error
+
+
+def _exchange[T](connection: _Connection, call: Call[T], timeout: float) -> Response:
+    sock = connection.http.sock  # a response that closes the connection takes it over
+    response = _send(connection, call, timeout)
+    if isinstance(call, Batch) and call.has_lines(response.status, response.getheader("Content-Type")):
+        try:
+            while not response.isclosed():
+                sock.settimeout(call.limit())
+                if not (piece := response.read1()):
+                    break
+                call.feed(piece)
+        except _IO_ERRORS as error:
+            raise TransportError(error, sent=True) from error
+    return _read(response)
 
 
 def _read(response: http.client.HTTPResponse) -> Response:

@@ -7,17 +7,17 @@ import { TenantPin, type TokenTenant } from "./tenant.js";
 import { authorization, waitFor } from "./token.js";
 import type { CallOptions } from "./types.js";
 
-const RETRIED = new Set(["NOT_EXECUTED", "OVERLOADED", "NOT_YET", "OUTCOME_UNKNOWN", "IN_FLIGHT"]);
+export const RETRIED = new Set(["NOT_EXECUTED", "OVERLOADED", "NOT_YET", "OUTCOME_UNKNOWN", "IN_FLIGHT"]);
 
 // The first attempts are short, so that a frozen node is left quickly. Later ones outlast the 30 seconds
 // for which a node waits for a deferred reply.
 const MIN_ATTEMPT_MS = 5_000;
 const MAX_ATTEMPT_MS = 35_000;
-const MIN_PAUSE_MS = 25;
+export const MIN_PAUSE_MS = 25;
 const MAX_PAUSE_MS = 2_000;
 
 // No retry starts this close to the deadline. Cutting it off would turn "not executed" into "unknown".
-const LAST_ATTEMPT_MS = 250;
+export const LAST_ATTEMPT_MS = 250;
 
 // For this long after its first failure, a call retries without a token of the budget, unless a node says that it
 // is overloaded. That covers an election, so that an empty budget does not slow a failover.
@@ -79,12 +79,12 @@ export class Call {
   /** The bearer token of the current attempt. */
   token = "";
   /** Set if that replaces one for which the previous attempt was refused. */
-  private renewed = false;
-  private index: number;
-  private readonly deadline: number;
+  protected renewed = false;
+  protected index: number;
+  protected readonly deadline: number;
   private attemptMs = MIN_ATTEMPT_MS;
-  private pauseMs = MIN_PAUSE_MS;
-  private inDoubt = false;
+  protected pauseMs = MIN_PAUSE_MS;
+  protected inDoubt = false;
   private readonly pin = new TenantPin();
   /** Whether this is a command whose every attempt expects the tenant that the client has learned. */
   private readonly expectsTenant: boolean;
@@ -93,13 +93,13 @@ export class Call {
   private answeredTenant = "";
   /** Set once an attempt has got no answer, because the idle connections may have met the same fate. */
   private needsNewConnection = false;
-  private attemptBegan = 0;
-  private failingSince: number | undefined;
-  private needsToken = false;
+  protected attemptBegan = 0;
+  protected failingSince: number | undefined;
+  protected needsToken = false;
   private readonly headers: Record<string, string>;
   private readonly untrusted = new Set<number>();
 
-  constructor(private readonly cluster: Cluster, private readonly request: Request, private readonly options: CallOptions) {
+  constructor(protected readonly cluster: Cluster, protected readonly request: Request, private readonly options: CallOptions) {
     const timeoutMs = options.timeoutMs ?? cluster.timeoutMs;
     if (!(timeoutMs > 0)) throw new RangeError(`timeoutMs is ${timeoutMs}: give a positive number`);
     this.index = cluster.preferred;
@@ -123,7 +123,7 @@ export class Call {
       let response: Response, text: string;
       try {
         response = await attempt.within(this.limit(), this.send(attempt));
-        text = await attempt.within(this.limit(), response.text());
+        text = await this.read(response, attempt);
         this.checkSubject(response);
         this.noteTenant(response);
       } catch (error) {
@@ -140,12 +140,20 @@ export class Call {
           return {};
         }
       }
-      if (response.status === 200 && body?.[expected] !== undefined && (!this.request.key || body.executed === "yes")) {
+      if (response.status === 200 && this.isComplete(body, expected)) {
         this.succeeded();
-        return body;
+        return body ?? {};
       }
       await this.refused(response.status, body, response.headers.get("Retry-After"));
     }
+  }
+
+  protected read(response: Response, attempt: Attempt): Promise<string> {
+    return attempt.within(this.limit(), response.text());
+  }
+
+  protected isComplete(body: JsonObject | undefined, expected: string): boolean {
+    return body?.[expected] !== undefined && (!this.request.key || body.executed === "yes");
   }
 
   /** Asks a node for the token's tenant, unless another call does so in time. A failure leaves the command unsent. */
@@ -278,7 +286,7 @@ export class Call {
   }
 
   /** Records whether an attempt may have been executed. */
-  private doubt(mayBeExecuted: boolean): void {
+  protected doubt(mayBeExecuted: boolean): void {
     this.inDoubt ||= mayBeExecuted;
     if (this.inDoubt && this.request.key !== undefined && !this.headers["Writ-Tenant"]) this.pin.set(this.token, this.answeredTenant, this.knownTenant);
   }
@@ -289,7 +297,7 @@ export class Call {
   }
 
   /** A command that may need only its outcome does not compete with a crowd of refused calls for tokens. */
-  private budget(): RetryBudget {
+  protected budget(): RetryBudget {
     return this.inDoubt && this.request.key !== undefined ? this.cluster.outcomeBudget : this.cluster.budget;
   }
 
@@ -300,10 +308,10 @@ export class Call {
   }
 
   /** Backs off until the retry budget allows another attempt. */
-  private async retry(problem: Problem, helps: boolean, waitMs = 0): Promise<void> {
+  protected async retry(problem: Problem, helps: boolean, waitMs = 0): Promise<void> {
     const now = performance.now();
     // An attempt that has timed out may have waited for a deferred reply, and its growing limit bounds the load.
-    if (!helps || problem.reason === "NOT_YET" || problem.metadata?.pending_until || now - this.attemptBegan >= MIN_ATTEMPT_MS) {
+    if (!helps || waitsForEntity(problem) || now - this.attemptBegan >= MIN_ATTEMPT_MS) {
       this.answered();
     } else {
       this.failingSince ??= now;
@@ -329,7 +337,7 @@ export class Call {
     return Object.assign(error, { attempts: this.attempts, key: this.request.key, issuedAt: this.request.issuedAt });
   }
 
-  private node(): string {
+  protected node(): string {
     return this.cluster.nodes[this.index] ?? "";
   }
 }
@@ -340,7 +348,12 @@ export function storedError(body: JsonObject): RejectedError | OutcomeUnknownErr
   return new RejectedError(problemOf(body), body.replayed === true, Number(body.version ?? 0));
 }
 
-function problemOf({ reason, detail, metadata }: JsonObject): Problem {
+/** Reports whether a refusal is the entity's own answer, which is no sign of a failure or of overload. */
+export function waitsForEntity({ reason, metadata }: Problem): boolean {
+  return reason === "NOT_YET" || Boolean(metadata?.pending_until);
+}
+
+export function problemOf({ reason, detail, metadata }: JsonObject): Problem {
   const details = Object.entries(isObject(metadata) ? metadata : {}).map(([name, value]) => [name, String(value)] as const);
   return { reason: String(reason ?? ""), detail: String(detail ?? ""), metadata: Object.fromEntries(details) };
 }

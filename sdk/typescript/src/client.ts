@@ -1,3 +1,4 @@
+import { sendMany } from "./batch.js";
 import { Call, type Request, storedError } from "./call.js";
 import { Cluster, printable } from "./cluster.js";
 import { marshalInput } from "./codec.js";
@@ -56,6 +57,27 @@ export class Client {
     return this.send([command.kind, id, command.message.name], typedBody(command.message, fields), options, (reply) => decode(command.reply, reply));
   }
 
+  /**
+   * Sends many commands of one type in few requests, and returns their replies in the order of the input. The commands
+   * run in no order, even for one entity, and each succeeds or fails by itself. If any has failed, it throws BatchError,
+   * which has all results.
+   *
+   * It reads and checks the whole input first, up to a million commands. It then sends up to 1,000 at a time, and retries
+   * those that need it until the timeout, which begins anew for each such part. If a whole part gets no outcome, the
+   * rest is not sent.
+   */
+  async callMany<S, C extends object, R extends object, K = never>(
+    command: Command<S, C, R, K> | CommandRef<C, R, K>, items: Iterable<T.BatchItem<Input<C, K>>>, options: T.CallOptions = {},
+  ): Promise<R[]> {
+    const { kind, message, reply }: CommandRef<C, R, K> = command;
+    const encoded = ({ id, fields, key = newKey(), issuedAt, ifVersion }: T.BatchItem<Input<C, K>>) => {
+      pathOf([kind, id, message.name]); // it checks the names, so that the other methods can reach the same entity
+      if (!isObject(fields)) throw new TypeError("the command's fields are missing: write the item as { id, fields, key }");
+      return { kind, id, name: message.name, key: checkedKey(key), body: typedBody(message, fields).body, issuedAt, ifVersion };
+    };
+    return sendMany(this.cluster, items, encoded, (json) => decode(reply, json), options);
+  }
+
   /** Runs a query that an App declares, and returns its typed reply. */
   async ask<Q extends object, R extends object, K = never>(query: Query<Q, R, K>, id: string, fields: Input<Q, K>, options: T.ReadOptions = {}): Promise<R> {
     const request = { method: "POST" as const, ...typedBody(query.query, fields) };
@@ -65,6 +87,12 @@ export class Client {
   /** Returns the typed state of an entity whose kind an App declares. */
   async get<S extends object>(kind: KindRef<S>, id: string, options: T.ReadOptions = {}): Promise<S> {
     return (await this.read(kind, id, options)).value;
+  }
+
+  /** Is like get, but returns undefined if the entity does not exist. See Reply.exists. */
+  async find<S extends object>(kind: KindRef<S>, id: string, options: T.ReadOptions = {}): Promise<S | undefined> {
+    const { value, exists } = await this.read(kind, id, options);
+    return exists ? value : undefined;
   }
 
   /** Yields the events in an entity's journal, oldest first. */
@@ -210,7 +238,8 @@ export class Client {
   private async fetchValue<V>(segments: string[], request: Omit<Request, "path">, options: T.ReadOptions, convert: (body: JsonObject) => V): Promise<T.Reply<V>> {
     const path = pathOf(segments) + search({ min_version: options.minVersion, stale: options.stale });
     const call = new Call(this.cluster, { ...request, path, subject: subjectOf(segments, "") }, options), body = await call.run("version");
-    return { value: call.decode(() => convert(body)), version: Number(body.version) };
+    const reply = { value: call.decode(() => convert(body)), version: Number(body.version), exists: body.exists === true };
+    return typeof body.exists === "boolean" ? reply : Object.defineProperty(reply, "exists", { get: existenceUnknown, enumerable: false });
   }
 
   private async lookUp<R>(method: "GET" | "POST", segments: string[], key: string, options: T.KeyOptions): Promise<T.KeyOutcome<R>> {
@@ -234,7 +263,7 @@ function readerOf(kind: AnyKind): { name: string; typed?: Request["typed"]; conv
 }
 
 /** Typed calls carry protobuf, which matches fields by their numbers as workers do. */
-function typedBody<M extends object>(type: Message<M>, fields: Given<M>): Pick<Request, "body" | "typed"> {
+function typedBody<M extends object>(type: Message<M>, fields: Given<M>): { body: string | Uint8Array; typed?: true } {
   try {
     return { typed: true, body: marshalInput(type, fields) };
   } catch (error) {
@@ -242,6 +271,10 @@ function typedBody<M extends object>(type: Message<M>, fields: Given<M>): Pick<R
     // The node converts a value of another type, such as "5", or refuses it as INVALID.
     return { body: encode(withGetters(type, fields) as object) };
   }
+}
+
+function existenceUnknown(): never {
+  throw new WritError({ reason: "NOT_EXECUTED", detail: "the node has not said whether the entity exists: upgrade all nodes to 0.14.0 or later" });
 }
 
 function subjectOf([kind, id]: string[], key: string): Request["subject"] {
@@ -273,8 +306,10 @@ function selection({ prefix, index, value, from, to, deleted, stale }: T.Selecti
 
 // The quoted form keeps commas, spaces and words such as "null" unambiguous.
 function keyHeader(key: string): Record<string, string> {
-  return { "Idempotency-Key": JSON.stringify(printable("the idempotency key", key)) };
+  return { "Idempotency-Key": JSON.stringify(checkedKey(key)) };
 }
+
+const checkedKey = (key: string) => printable("the idempotency key", key);
 
 // A page without TLS has no crypto.randomUUID.
 const newKey = () => crypto.getRandomValues(new Uint8Array(16)).toHex();

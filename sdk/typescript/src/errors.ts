@@ -9,7 +9,7 @@ export interface Problem {
 // instanceof accept the other copy's errors.
 const CLASSES = Symbol.for("writ.errorClasses");
 
-/** A call has failed. A command always throws one of the three subclasses. */
+/** A call has failed. A command always throws RejectedError, NotExecutedError or OutcomeUnknownError. */
 export class WritError extends Error {
   static [Symbol.hasInstance](value: unknown): boolean {
     const own = Object.getOwnPropertyDescriptor(this.prototype, CLASSES)?.value as string[] | undefined;
@@ -66,6 +66,20 @@ export class OutcomeUnknownError extends WritError {
   }
 }
 
-for (const [name, { prototype }] of Object.entries({ WritError, RejectedError, NotExecutedError, OutcomeUnknownError })) {
+/** Some commands of callMany have failed. The others were executed. Its reason is that of the first failure. */
+export class BatchError extends WritError {
+  name = "BatchError";
+  /** The reply or the error of each command, in the order of the input. */
+  declare readonly results: unknown[];
+  /** The errors by their places in the input. Each is what call would have thrown, with its key and issuedAt. */
+  declare readonly errors: Map<number, WritError>;
+
+  constructor(problem: Problem, results: unknown[], errors: Map<number, WritError>) {
+    super(problem);
+    Object.defineProperties(this, { results: { value: results }, errors: { value: errors } }); // a log must not print them all
+  }
+}
+
+for (const [name, { prototype }] of Object.entries({ WritError, RejectedError, NotExecutedError, OutcomeUnknownError, BatchError })) {
   Object.defineProperty(prototype, CLASSES, { value: [name, "WritError"] });
 }

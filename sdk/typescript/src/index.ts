@@ -1,7 +1,7 @@
 /// <reference lib="esnext" preserve="true" />
 export { Client } from "./client.js";
 export type { CommandRef, KindRef } from "./client.js";
-export { NotExecutedError, OutcomeUnknownError, RejectedError, WritError } from "./errors.js";
+export { BatchError, NotExecutedError, OutcomeUnknownError, RejectedError, WritError } from "./errors.js";
 export type { Json } from "./json.js";
 export * from "./types.js";
 

@@ -55,6 +55,12 @@ export interface SubmitOptions extends KeyOptions {
   ifVersion?: number | undefined;
 }
 
+/** One command of Client.callMany, with the arguments of call. */
+export interface BatchItem<F> extends Pick<SubmitOptions, "key" | "issuedAt" | "ifVersion"> {
+  id: string;
+  fields: F;
+}
+
 /** The options of a read or a query. */
 export interface ReadOptions extends CallOptions {
   /** Waits until the entity has this version. */
@@ -151,8 +157,13 @@ export interface KeyOutcome<T> {
 /** An entity's state, or its answer to a query. */
 export interface Reply<T> {
   value: T;
-  /** 0 if the entity has never received a command or an event. */
+  /** 0 if the entity has never received a command or an event. A rejection raises it too. */
   version: number;
+  /**
+   * Whether the entity has a state. It has none if it is new or deleted, or if all its messages were rejected. Reading
+   * this throws WritError if a node of 0.13.0 has served the read.
+   */
+  readonly exists: boolean;
 }
 
 /** An entity in a list or a change stream. */

@@ -1,7 +1,18 @@
 // Makes one call with the TypeScript client, and prints each result as a line of JSON.
-import { Client, WritError } from "writ";
+import { App, BatchError, Client, WritError, int, str } from "writ";
+
+const app = new App("writ.account.v1"), money = (name) => app.message(name, { amount_minor: int(1), currency: str(2) });
+const Balance = money("Balance");
+
+function many(client, { id, name, key, count }) {
+  const items = Array.from({ length: count }, (_, i) => ({ id: `${id}${i % 7}`, fields: { amount_minor: i + 1, currency: "EUR" }, key: key && `${key}${name}${i}` }));
+  return client.callMany({ kind: "account", message: money(name), reply: Balance }, items);
+}
 
 function show(result) {
+  if (Array.isArray(result)) return { entities: result.map(show) };
+  if (result.currency !== undefined) return { value: { amount_minor: String(result.amount_minor) } };
+  if (result instanceof BatchError) return { error: result.name, reason: result.reason, ...show(result.results) };
   if (result instanceof Error) {
     const { reason, replayed, key, attempts, metadata } = result;
     return { error: result instanceof WritError ? result.name : "BadInput", reason, replayed, key, attempts, metadata };
@@ -21,6 +32,9 @@ async function main(c) {
   const issuedAt = c.issued_at && new Date(1000 * c.issued_at);
   const result = {
     submit: () => client.submit(kind, id, name, fields, { key, issuedAt, ifVersion: c.if_version }),
+    many: () => many(client, c),
+    exists: async () => ({ exists: (await client.read(kind, id)).exists }),
+    find: async () => ({ exists: (await client.find({ name: "account", state: Balance }, id)) !== undefined }),
     outcome: () => client.outcome(kind, id, name, key),
     cancel: () => client.cancel(kind, id, name, key),
     read: () => client.read(kind, id),

@@ -7,11 +7,57 @@ import json
 import ssl
 import sys
 from datetime import datetime
+from typing import Annotated
 
 import writ
 
 
+@dataclasses.dataclass
+class Balance:
+    amount_minor: Annotated[int, 1]
+    currency: Annotated[str, 2]
+
+
+@dataclasses.dataclass
+class Deposit(Balance):
+    pass
+
+
+@dataclasses.dataclass
+class Withdraw(Balance):
+    pass
+
+
+accounts = writ.App("writ.account.v1").kind("account", Balance)
+
+
+@accounts.command
+def deposit(c: writ.Context, s: Balance, cmd: Deposit) -> Balance:
+    raise NotImplementedError  # the nodes have the handlers
+
+
+@accounts.command
+def withdraw(c: writ.Context, s: Balance, cmd: Withdraw) -> Balance:
+    raise NotImplementedError
+
+
+def many(client, id, name, key, count):
+    command, message = {"Deposit": (deposit, Deposit), "Withdraw": (withdraw, Withdraw)}[name]
+    items = ((f"{id}{i % 7}", message(i + 1, "EUR"), key and f"{key}{name}{i}") for i in range(count))
+    return client.call_many(command, items)
+
+
+async def existence(pending, exists):
+    return {"exists": exists(await pending if inspect.isawaitable(pending) else pending)}
+
+
 def show(result):
+    if isinstance(result, list):
+        return {"entities": [show(each) for each in result]}
+    if isinstance(result, Balance):
+        return {"value": {"amount_minor": str(result.amount_minor)}}
+    if isinstance(result, writ.BatchError):
+        return {"error": "BatchError", "reason": result.reason, **show(result.results)}
     if isinstance(result, Exception):
         fields = {name: getattr(result, name, None) for name in ("reason", "replayed", "key", "attempts", "metadata")}
         return {"error": type(result).__name__ if isinstance(result, writ.WritError) else "BadInput", **fields}
@@ -38,6 +84,9 @@ def start(client, c):
     where = writ.Selection(prefix=c.get("prefix"), index=c.get("index"), value=c.get("value"))
     return {
         "submit": lambda: client.submit(kind, id, name, fields, key=key, issued_at=at, if_version=c.get("if_version")),
+        "many": lambda: many(client, id, name, key, c.get("count")),
+        "exists": lambda: existence(client.read(kind, id), lambda reply: reply.exists),
+        "find": lambda: existence(client.find(accounts, id), lambda state: state is not None),
         "outcome": lambda: client.outcome(kind, id, name, key),
         "cancel": lambda: client.cancel(kind, id, name, key),
         "read": lambda: client.read(kind, id),
