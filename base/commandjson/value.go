@@ -88,14 +88,53 @@ func Body(body []byte) (*Value, error) {
 
 // Cost estimates the memory, in bytes, that parsing a JSON text needs. A text with many small values needs
 // many times its own size.
-func Cost(text []byte) int {
+func Cost(text []byte) int { return cost(text, Values(text)) }
+
+// EmbeddedCost is like [Cost], and also covers the strings that [Value.Embedded] may parse.
+func EmbeddedCost(text []byte) int { return cost(text, values(text, true)) }
+
+func cost(text []byte, values int) int {
 	const value = 128
-	return 3*len(text) + value*Values(text)
+	return 3*len(text) + value*values
 }
 
-// Values returns an upper bound on the number of values within a JSON text, without parsing it.
-func Values(text []byte) int {
-	return bytes.Count(text, []byte(",")) + bytes.Count(text, []byte("[")) + bytes.Count(text, []byte("{"))
+// Values returns an upper bound on the number of values within a JSON text, without parsing it. Commas and
+// brackets in a string do not count.
+func Values(text []byte) int { return values(text, false) }
+
+func values(text []byte, embedded bool) (n int) {
+	if bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff")) {
+		text, _ = textutil.UTF8(text) // what cannot be converted is not parsed either
+	}
+	for i, quoted, counts := 0, false, true; i < len(text); i++ {
+		switch c := text[i]; {
+		case c == '"':
+			quoted = !quoted
+			counts = !quoted || embedded && mayBeObject(text[i+1:])
+		case quoted && c == '\\':
+			i++
+			if counts && i < len(text) && text[i] == 'u' { // it may stand for a comma
+				n++
+			}
+		case counts && (c == ',' || c == '[' || c == '{'):
+			n++
+		}
+	}
+	return n
+}
+
+// mayBeObject reports whether the content of a string, with its escapes, may begin a JSON object.
+func mayBeObject(content []byte) bool {
+	for i := 0; i < len(content); i++ {
+		switch rest := content[i:]; {
+		case rest[0] == ' ':
+		case len(rest) > 1 && rest[0] == '\\' && strings.IndexByte("nrt", rest[1]) >= 0:
+			i++
+		default:
+			return rest[0] == '{' || bytes.HasPrefix(rest, []byte(`\u00`))
+		}
+	}
+	return false
 }
 
 // maxDepth limits the nesting of values. It bounds the work for nested Any messages, which are parsed again

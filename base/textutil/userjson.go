@@ -47,5 +47,8 @@ func JSONFault(err error) (fault string, at int) {
 	if errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF) {
 		return "it ends too early: a } or a quotation mark is missing", at
 	}
+	if err.Error() == "exceeded max depth" { // jsontext does not export this error
+		return "it is nested too deeply: at most 10000 levels are read", at
+	}
 	return "it is not valid JSON: " + err.Error(), at
 }

@@ -79,7 +79,7 @@ func printAudit(w io.Writer, r *adminclient.AuditReport) error {
 			number(blocked, "lane is blocked", "lanes are blocked"), r.Parked, r.Paused)
 	}
 	for _, f := range r.Findings {
-		fmt.Fprintln(w, "-", f)
+		fmt.Fprintln(w, "-", oneLine(f))
 	}
 	for _, b := range r.Background {
 		fmt.Fprintln(w, b)

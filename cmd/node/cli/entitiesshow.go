@@ -80,7 +80,7 @@ func (c *entitiesShowCommand) printEntries(std streams, h stored.CommandHistory)
 		err = cmp.Or(err, row(table, e.Key, compactJSON(e.Value)))
 	}
 	if err = cmp.Or(err, table.Flush()); h.NextKey != "" {
-		fmt.Fprintf(std.err, "there are more: continue with --from %s\n", h.NextKey)
+		fmt.Fprintf(std.err, "there are more: continue with --from=%s\n", shellWord(h.NextKey))
 	}
 	return err
 }

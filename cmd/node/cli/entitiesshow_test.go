@@ -9,6 +9,7 @@ import (
 	"writ/actors/entity"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
+	"writ/internal/tools/adminclient"
 	"writ/internal/tools/exitcode"
 	"writ/test/helpers/virtual"
 	testingv1 "writ/test/proto/writ/testing/v1"
@@ -40,7 +41,7 @@ func testShowTables(t *testing.T) {
 	writ("submit --key 1 --command Touch --data {}").says(t, 0)
 	writ("entities show").says(t, 0, "books, books2")
 	first := writ("entities show --table books --limit 2")
-	first.says(t, 0, "Emma", "Ulysses", `--from "b\xff"`)
+	first.says(t, 0, "Emma", "Ulysses", "--from="+adminclient.ShellWord(`"b\xff"`))
 	last := writ(`entities show --table books --from "b\xff"`)
 	last.says(t, 0, "Walden")
 	if strings.Contains(first.out, "Walden") || strings.Contains(last.out, "Ulysses") || strings.Contains(last.out, "Ann") || strings.Contains(last.err, "more") {

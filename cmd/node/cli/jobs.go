@@ -215,7 +215,7 @@ func showProgress(ctx context.Context, std streams, client adminclient.Jobs, job
 	})
 	_ = bar.Finish()
 	if err != nil {
-		fmt.Fprintf(std.err, "the job continues: writ jobs show %s --tenant %s --follow\n", name, shellWord(job.GetSpec().GetTenant()))
+		fmt.Fprintf(std.err, "the job continues: writ jobs show %s --tenant %s --follow\n", shellWord(name), shellWord(job.GetSpec().GetTenant()))
 	}
 	return job, err
 }

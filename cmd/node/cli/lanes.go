@@ -218,7 +218,7 @@ func (c *lanesShowCommand) lane() (name *nodev1.LaneName, err error) {
 		return nil, err
 	}
 	if c.To == "" {
-		return nil, usage("name the destination, too: writ lanes show %s KIND/ID, e.g. %s statement/all", c.From, c.From)
+		return nil, usage("name the destination, too: writ lanes show %s KIND/ID, e.g. %s statement/all", shellWord(c.From), shellWord(c.From))
 	}
 	name.Destination, err = parseRef("the destination", string(c.Tenant), c.To)
 	return name, err

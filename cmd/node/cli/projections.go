@@ -72,7 +72,7 @@ func printProjections(out io.Writer, all []stored.Projection) error {
 	err := table.Flush()
 	for _, p := range all {
 		if p.Reason != "" && err == nil {
-			_, err = fmt.Fprintf(out, "%s: %s\n", p.Kind, p.Reason)
+			_, err = fmt.Fprintf(out, "%s: %s\n", p.Kind, oneLine(p.Reason))
 		}
 	}
 	return err

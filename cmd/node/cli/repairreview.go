@@ -28,10 +28,10 @@ func printDifference(w io.Writer, types *adminclient.Types, res *nodev1.RepairEn
 		}
 		was, is, cleared := changedFields("", was, is)
 		if before != nil {
-			fmt.Fprintf(w, "- %s %s\n", what, was)
+			fmt.Fprintf(w, "- %s %s\n", oneLine(what), was)
 		}
 		if after != nil {
-			fmt.Fprintf(w, "+ %s %s\n", what, is)
+			fmt.Fprintf(w, "+ %s %s\n", oneLine(what), is)
 		}
 		if len(cleared) > 0 {
 			fmt.Fprintf(w, "  this clears %s\n", oneLine(strings.Join(cleared, ", ")))

@@ -71,7 +71,7 @@ func (c *sourceSendCommand) change(ctx context.Context, std streams, admin nodev
 		return nil, fmt.Errorf("source %s: %w", c.Name, err)
 	}
 	if c.DryRun {
-		fmt.Fprintf(std.out, "would post webhook %s to %s\n", id, req.URL.Redacted())
+		fmt.Fprintf(std.out, "would post webhook %s to %s\n", oneLine(id), req.URL.Redacted())
 		return sendResult{ID: id}, nil
 	}
 	getTLS, err := c.followTLS(std.err)
@@ -87,10 +87,10 @@ func (c *sourceSendCommand) change(ctx context.Context, std streams, admin nodev
 		return nil, fmt.Errorf("the webhook was not sent; check that --http names a node's HTTP or webhook address: %w", err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("it is not known whether the webhook was executed; to retry, add --id %s: %w", id, err)
+		return nil, fmt.Errorf("it is not known whether the webhook was executed; to retry, add %s: %w", adminclient.Flag("--id", id), err)
 	}
 	defer res.Body.Close()
-	fmt.Fprintf(std.err, "webhook %s: %s\n", id, res.Status)
+	fmt.Fprintf(std.err, "webhook %s: %s\n", oneLine(id), res.Status)
 	var body strings.Builder
 	if _, err = io.Copy(io.MultiWriter(std.out, &body), res.Body); err == nil && res.StatusCode != http.StatusOK {
 		err = errSilent

@@ -128,7 +128,7 @@ func (c *submitCommand) runOne(ctx context.Context, std streams, cl *client.Clie
 
 // rejectedText describes a rejection, and what it means for a retry.
 func rejectedText(r *client.RejectedError) string {
-	text := r.Error() + exitcode.DetailsText(r.Details())
+	text := oneLine(r.Error()) + exitcode.DetailsText(r.Details())
 	if r.Unfinished() {
 		return text + "; " + exitcode.UnfinishedAdvice
 	}

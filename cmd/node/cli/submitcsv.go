@@ -20,7 +20,7 @@ type csvFlags struct {
 	IDColumn   string   `name:"id-column" placeholder:"HEADER" help:"With --csv: the column that holds the entity's ID. Default: id."`
 	KeyColumn  string   `placeholder:"HEADER" help:"With --csv: the column that holds the idempotency key. Default: key."`
 	Column     []string `sep:"none" placeholder:"FIELD=HEADER" help:"With --csv: the column that sets a field, e.g. amount_minor=Cents or address.city=Town. Can be repeated."`
-	SkipColumn []string `sep:"none" placeholder:"HEADER" help:"With --csv: a column to ignore. Can be repeated."`
+	SkipColumn []string `sep:"none" placeholder:"HEADER" help:"With --csv: a column to ignore, or an empty text for the columns without a header. Can be repeated."`
 	Decimals   []string `sep:"none" placeholder:"FIELD=PLACES" help:"With --csv: an integer field whose cells are decimal amounts. With amount_minor=2, the cells 15 and 15.00 both mean 1500. Can be repeated."`
 	TimeZone   string   `placeholder:"ZONE" help:"With --csv: the time zone of dates and times that have none, e.g. UTC or Europe/Berlin."`
 

@@ -22,7 +22,7 @@ func testSubmitCSV(t *testing.T) {
 			"--column", "amount_minor=Cents", "--data", `{"currency": "EUR"}`, "--issued-at", time.Now().Format(time.RFC3339),
 		}, more...)...)
 	}
-	submit().says(t, exitcode.Refused, `--skip-column "Note"`)
+	submit().says(t, exitcode.Refused, "--skip-column=Note")
 	submit("--skip-column", "Note", "--check").says(t, 0, "would execute 3, replay 0; new entities: 3")
 	start := time.Now()
 	submit("--skip-column", "Note", "--rate", "5").says(t, 0, "executed 3")

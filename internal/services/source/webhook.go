@@ -152,7 +152,7 @@ type hook struct {
 
 // translate converts a webhook to its command, within the node's limit on memory.
 func (s *Sources) translate(d *definition, record connectors.Record) (translation, error) {
-	leave, err := s.cfg.Service.Admit(commandjson.Cost(record.Body))
+	leave, err := s.cfg.Service.Admit(commandjson.EmbeddedCost(record.Body))
 	if err != nil {
 		return translation{}, err
 	}

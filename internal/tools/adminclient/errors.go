@@ -13,6 +13,7 @@ import (
 
 	"writ/actors/client"
 	"writ/base/rpc"
+	"writ/base/textutil"
 )
 
 // callError is the error of a call, with a text for the command line.
@@ -46,8 +47,8 @@ func Readable(err error) error {
 	}
 	if e, ok := errors.AsType[*client.Error](err); ok {
 		own := *e
-		own.Message = reword(e.Message)
-		if e.Reason == "" { // the text would start with the gRPC code
+		own.Message = textutil.OneLine(reword(e.Message)) // it may quote a command's fields
+		if e.Reason == "" {                               // the text would start with the gRPC code
 			return WithText(err, own.Message)
 		}
 		return WithText(err, own.Error())

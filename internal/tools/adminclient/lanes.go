@@ -82,7 +82,7 @@ func Flags(f *nodev1.LaneFilter) string {
 	var words []string
 	add := func(flag, value string) {
 		if value != "" {
-			words = append(words, flag, ShellWord(value))
+			words = append(words, Flag(flag, value))
 		}
 	}
 	source := "--entity"

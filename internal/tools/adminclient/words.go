@@ -10,6 +10,15 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
+// Flag formats a flag and its value for a command that an operator is told to type. A value that begins with a
+// hyphen is attached, or it would be read as another flag.
+func Flag(name, value string) string {
+	if value != "" && value[0] == '-' {
+		return name + "=" + ShellWord(value)
+	}
+	return name + " " + ShellWord(value)
+}
+
 // ShellWord quotes an argument of a command that an operator is told to type.
 func ShellWord(text string) string { return textutil.NativeShell().Word(text) }
 

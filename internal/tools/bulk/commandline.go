@@ -88,7 +88,7 @@ func parseLine(schemas *adminclient.Schemas, o fileObject) (*commandLine, error)
 		return nil, o.err
 	}
 	if commandjson.Values(o.text) > maxValues {
-		return nil, fmt.Errorf("a command may contain at most %d commas and brackets", maxValues)
+		return nil, fmt.Errorf("a command may contain at most %d commas and brackets outside its strings", maxValues)
 	}
 	v, err := commandjson.Parse(o.text)
 	if err != nil {

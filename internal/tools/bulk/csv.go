@@ -2,7 +2,6 @@ package bulk
 
 import (
 	"bufio"
-	"bytes"
 	"cmp"
 	"encoding/csv"
 	"encoding/json"
@@ -19,6 +18,7 @@ import (
 
 	"writ/base/commandjson"
 	"writ/base/fieldtype"
+	"writ/internal/tools/adminclient"
 	"writ/internal/tools/exitcode"
 )
 
@@ -61,6 +61,7 @@ type csvReader struct {
 	rows       *csv.Reader
 	limit      *rowLimit
 	header     []string
+	names      []string // the header's names, as bareName returns them
 	headerLine int
 	id, key    int // the columns of the entity id and the idempotency key; -1 if all rows share one value
 	fields     []csvField
@@ -83,16 +84,15 @@ const maxColumns = 16_384
 
 // sameName reports whether two names are equal apart from case, spaces, underscores, hyphens and byte order
 // marks.
-func sameName(a, b string) bool {
-	bare := func(name string) string {
-		return strings.Map(func(r rune) rune {
-			if unicode.IsSpace(r) || strings.ContainsRune("_-\ufeff", r) {
-				return -1
-			}
-			return r
-		}, name)
-	}
-	return strings.EqualFold(bare(a), bare(b))
+func sameName(a, b string) bool { return bareName(a) == bareName(b) }
+
+func bareName(name string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsSpace(r) || strings.ContainsRune("_-\ufeff", r) {
+			return -1
+		}
+		return unicode.ToLower(unicode.ToUpper(r))
+	}, name)
 }
 
 func newRowReader(r io.Reader, delimiter rune) *csv.Reader {
@@ -104,7 +104,7 @@ func newRowReader(r io.Reader, delimiter rune) *csv.Reader {
 // open reads a CSV file's header, and returns a reader for its rows. The header is the first row, after the line "sep="
 // that Excel may write. The delimiter is the one with which it has the id column, or the key column if one id was given for all rows.
 func (l *csvLayout) open(text *bufio.Reader) (*csvReader, error) {
-	r := &csvReader{csvLayout: l, limit: &rowLimit{in: &newlines{in: text}}}
+	r := &csvReader{csvLayout: l, limit: &rowLimit{in: &newlines{in: &joinedFiles{in: text}}}}
 	wanted, flag := l.IDColumn, "--id-column"
 	if l.ID != "" {
 		wanted, flag = l.KeyColumn, "--key-column"
@@ -156,6 +156,7 @@ func (r *csvReader) mapColumns() error {
 	used, missing := make([]bool, len(r.header)), error(nil)
 	for i, name := range r.header {
 		r.header[i] = strings.TrimSpace(name)
+		r.names = append(r.names, bareName(name))
 	}
 	find := func(name, flag string) int {
 		is := func(column string) bool { return sameName(column, name) }
@@ -197,7 +198,8 @@ func (r *csvReader) mapColumns() error {
 		case path != nil && (!used[i] || (i == r.id || i == r.key) && !mapped):
 			r.fields = append(r.fields, csvField{column: i, path: path})
 		case !used[i]:
-			return headerError("its column %q is no field of %s: add --column FIELD=%[1]q, or --skip-column %[1]q", name, r.Command.FullName())
+			return headerError("its column %q is no field of %s: add --column FIELD=%s, or --skip-column=%[3]s",
+				name, r.Command.FullName(), adminclient.ShellWord(name))
 		}
 	}
 	return cmp.Or(r.checkOverlaps(), r.mapDecimals())
@@ -275,11 +277,14 @@ func (r *csvReader) next() (fileObject, error) {
 		for i, cell := range cells {
 			cells[i] = strings.TrimSpace(cell)
 		}
-		if strings.Join(cells, "") == "" || slices.Equal(cells, r.header) {
+		if strings.Join(cells, "") == "" || slices.EqualFunc(cells, r.names, func(cell, name string) bool { return bareName(cell) == name }) {
 			continue
 		}
 		line, _ := r.rows.FieldPos(0)
 		o := fileObject{line: r.headerLine + line}
+		if r.isHeader(cells) { // it ends the reading, because the later rows would be misread
+			return o, headerError("line %d is a second header, with other columns or another order than the first: send each part as a file of its own", o.line)
+		}
 		o.text, o.err = r.object(cells)
 		if spansLines && !r.Multiline {
 			o.err = errors.New("a cell spans several lines, so misplaced quotation marks may hide rows: correct them, or give --multiline-cells")
@@ -291,14 +296,37 @@ func (r *csvReader) next() (fileObject, error) {
 	}
 }
 
+// isHeader reports whether a row is a header: it has the names of the columns that identify a command, and at least
+// half of its cells are names of columns. A row of data may well have one such cell.
+func (r *csvReader) isHeader(cells []string) bool {
+	names := make([]string, len(cells))
+	for i, cell := range cells {
+		names[i] = bareName(cell)
+	}
+	for _, column := range []int{r.id, r.key} {
+		if column >= 0 && !slices.Contains(names, r.names[column]) {
+			return false
+		}
+	}
+	names = slices.DeleteFunc(names, func(name string) bool { return name == "" })
+	slices.Sort(names)
+	known := 0
+	for _, name := range r.names {
+		if _, found := slices.BinarySearch(names, name); found {
+			known++
+		}
+	}
+	return known == len(names) || known > 1 && 2*known >= len(names)
+}
+
 // object converts one row.
 func (r *csvReader) object(cells []string) ([]byte, error) {
 	if len(cells) != len(r.header) {
 		return nil, fmt.Errorf("it has %d cells, but the header has %d: enclose a cell that contains %q in quotation marks", len(cells), len(r.header), r.rows.Comma)
 	}
 	for i, cell := range cells {
-		if r.header[i] == "" && cell != "" {
-			return nil, fmt.Errorf("column %d has a value but no header: name it, or delete it", i+1)
+		if r.header[i] == "" && cell != "" && !slices.Contains(r.Skip, "") {
+			return nil, fmt.Errorf(`column %d has a value but no header: name it, or add --skip-column ""`, i+1)
 		}
 	}
 	id, noID := r.name(cells, r.id, r.ID)
@@ -363,6 +391,7 @@ type rowLimit struct {
 	in                io.Reader
 	delimiter         byte
 	bytes, delimiters int
+	quoted            bool // whether the text that was read ends within quotation marks
 	exceeded          error
 }
 
@@ -378,7 +407,35 @@ func (l *rowLimit) Read(p []byte) (int, error) {
 	}
 	n, err := l.in.Read(p)
 	l.bytes += n
-	l.delimiters += bytes.Count(p[:n], []byte{l.delimiter})
+	for _, b := range p[:n] {
+		if b == '"' {
+			l.quoted = !l.quoted
+		} else if b == l.delimiter && !l.quoted {
+			l.delimiters++
+		}
+	}
+	return n, err
+}
+
+// joinedFiles drops the byte order mark at the start of a line, which remains where two files were joined. It would
+// hide a quotation mark from encoding/csv.
+type joinedFiles struct {
+	in   *bufio.Reader
+	last byte
+}
+
+func (j *joinedFiles) Read(p []byte) (n int, err error) {
+	for ; n < len(p) && (n == 0 || j.in.Buffered() > 0); n++ {
+		if j.last == '\n' || j.last == '\r' {
+			if mark, _ := j.in.Peek(len("\ufeff")); string(mark) == "\ufeff" {
+				_, _ = j.in.Discard(len(mark)) // they are buffered
+			}
+		}
+		if j.last, err = j.in.ReadByte(); err != nil {
+			break
+		}
+		p[n] = j.last
+	}
 	return n, err
 }
 

@@ -83,18 +83,70 @@ func TestCSVAsSpreadsheetsSaveIt(t *testing.T) {
 		"id,key\na,":                                                `column "key": it is empty`,
 		"id,key,\na,k,x":                                            "column 3 has a value but no header",
 		"id,key\na,k\n\"b,k\nc,k":                                   "3 a quotation mark",
-		"id,key,amount\n":                                           `--column FIELD="amount"`,
+		"id,key,amount\n":                                           "--column FIELD=amount,",
 		"id,key,Key\n":                                              "more than one column",
 		"id,key,currency,Currency\n":                                "both set the field currency",
 		"id,amount_minor\n":                                         `no column "key"`,
 		"id,key\n" + strings.Repeat(",", 2*maxValues):               "a row contains ',' more than",
-		"id,key,reference\na,k," + strings.Repeat("[", 2*maxValues): "commas and brackets",
+		"id,key,reference\na,k," + strings.Repeat("[", 2*maxValues): `2 a k reference:"[[[`,
 		"ann,k1,500\n":                                              `its first row, "ann,k1,500", has no column "id"`,
 		"Wages\nid,key\n":                                           "remove any lines above the header",
 	} {
 		if got := readCSV(t, layoutFor(&accountv1.Deposit{}), text); !strings.Contains(got, want) {
 			t.Errorf("%.200q gives %s, want %s", text, got, want)
 		}
+	}
+}
+
+func TestCommasInACellCountForNothing(t *testing.T) {
+	t.Parallel()
+	text := "id,key,reference\na,k,\"" + strings.Repeat("1,", 2*maxValues) + `"`
+	if got := readCSV(t, layoutFor(&accountv1.Deposit{}), text); !strings.HasPrefix(got, `2 a k reference:"1,1,`) {
+		t.Errorf("got %.200s", got)
+	}
+}
+
+func TestSecondHeadersAreNeverCommands(t *testing.T) {
+	t.Parallel()
+	const first, skipped, refused = `2 a k currency:"EUR" reference:"r"|`, `4 b k currency:"USD"`, "the CSV file: line 3 is a second header"
+	for header, want := range map[string]string{
+		"ID,Key,Currency,Reference":                       skipped,
+		"\ufeffid,key,currency,reference":                 skipped,
+		"\ufeff\"id\",\"key\",\"currency\",\"reference\"": skipped,
+		"id,key,reference,currency":                       refused,
+		"KEY,ID,currency,reference":                       refused,
+		"id,key,currency,note":                            refused,
+		"id,key,currency":                                 refused,
+		"id,k,currency,reference":                         `3 id k currency:"currency"`,
+	} {
+		text := "id,key,currency,reference\na,k,EUR,r\n" + header + "\nb,k,USD,"
+		if got := readCSV(t, layoutFor(&accountv1.Deposit{}), text); !strings.HasPrefix(got, first+want) {
+			t.Errorf("%q gives %s, want %s", header, got, want)
+		}
+	}
+}
+
+func TestCSVAsDatabasesWriteIt(t *testing.T) {
+	t.Parallel()
+	for cell := range strings.SplitSeq("1970-01-01 00:01:00+00|1970-01-01 01:01:00+01|1970-01-01 05:31:00+0530|1969-12-31 19:01:00 -05:00|"+
+		"1970-01-01 00:01:00 UTC|1970-01-01T00:01Z|1970-01-01 01:01:00.000 +0100|1970-01-01T00:01:00Z", "|") {
+		if got := readCSV(t, layoutFor(&writv1.OutcomeRequest{}), "id,key,issued_at\na,k,"+cell); got != "2 a k issued_at:{seconds:60}" {
+			t.Errorf("%s gives %s", cell, got)
+		}
+	}
+	layout := layoutFor(&descriptorpb.FieldOptions{})
+	layout.Skip = []string{""}
+	if got := readCSV(t, layout, ",id,key,lazy\n0,a,k,t\n1,b,k,f"); got != "2 a k lazy:true|3 b k lazy:false" {
+		t.Errorf("booleans beside an unnamed column give %s", got)
+	}
+}
+
+func TestAFailureIsOneLineOfTheReport(t *testing.T) {
+	t.Parallel()
+	w := &sending{commandLine: &commandLine{kind: "k", id: "a\nb"}}
+	w.result.Message = "there is no tea\nexecuted 1"
+	if got := w.String(); strings.Contains(got, "\n") || !strings.Contains(got, `tea\nexecuted`) {
+		t.Errorf("got %q", got)
 	}
 }
 

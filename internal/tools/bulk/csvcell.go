@@ -76,9 +76,9 @@ func (r *csvReader) cellJSON(cell string, f csvField) (json.RawMessage, error) {
 		return json.RawMessage(text), nil
 	case field.Kind() == protoreflect.BoolKind:
 		switch strings.ToLower(text) {
-		case "true", "yes", "1":
+		case "true", "t", "yes", "1":
 			return json.RawMessage("true"), nil
-		case "false", "no", "0":
+		case "false", "f", "no", "0":
 			return json.RawMessage("false"), nil
 		}
 		return nil, fmt.Errorf("write true or false, not %.40q", text)
@@ -87,9 +87,13 @@ func (r *csvReader) cellJSON(cell string, f csvField) (json.RawMessage, error) {
 			text = upper
 		}
 	case field.Message() != nil && field.Message().FullName() == "google.protobuf.Timestamp":
-		date, clock, err := r.date(text)
+		local, offset := cutOffset(text)
+		date, clock, err := r.date(local)
 		if err != nil {
 			return nil, err
+		}
+		if offset != "" {
+			return jsonText(date + "T" + reformat(clock, time.TimeOnly, "15:04", time.TimeOnly) + offset), nil
 		}
 		return timeJSON(strings.TrimSuffix(date+"T"+clock, "T"), r.Zone)
 	}

@@ -20,8 +20,10 @@ var (
 	withComma = regexp.MustCompile(`^([0-9]*|[1-9][0-9]{0,2}(?:(?:\.[0-9]{3})+|(?:[\p{Zs}'’][0-9]{3})+))(?:,([0-9]+))?([Ee][-+]?[0-9]+)?$`)
 	nonDigits = regexp.MustCompile(`[^0-9]`)
 
-	yearFirst   = regexp.MustCompile(`^([0-9]{4})[-/.] ?([0-9]{1,2})[-/.] ?([0-9]{1,2})\.?$`)
-	yearLast    = regexp.MustCompile(`^([0-9]{1,2})[-/.] ?([0-9]{1,2})[-/.] ?([0-9]{4})\.?$`)
+	yearFirst = regexp.MustCompile(`^([0-9]{4})[-/.] ?([0-9]{1,2})[-/.] ?([0-9]{1,2})\.?$`)
+	yearLast  = regexp.MustCompile(`^([0-9]{1,2})[-/.] ?([0-9]{1,2})[-/.] ?([0-9]{4})\.?$`)
+	// zonedTime matches a time that ends in UTC, or in an offset of hours, with optional minutes.
+	zonedTime   = regexp.MustCompile(`(?i)^(.*[0-9]:[0-9]{2}(?:[.,][0-9]+)?(?: ?[AP]M)?) ?(?:Z|UTC|GMT|([-+][0-9]{2})(?::?([0-9]{2}))?(?: UTC)?)$`)
 	dateAndTime = regexp.MustCompile(`^(.*?[0-9.]),?[ T]([0-9]{1,2}:.*)$`)
 )
 
@@ -89,6 +91,18 @@ func (r *csvReader) date(cell string) (date, clock string, _ error) {
 		return "", "", fmt.Errorf("%q may begin with the day or with the month: add --date-order dmy or --date-order mdy", date)
 	}
 	return iso(parts[3], parts[2], parts[1]), clock, nil
+}
+
+// cutOffset splits a time from its offset, which it returns in the form of RFC 3339, or as "" if there is none.
+func cutOffset(cell string) (local, offset string) {
+	parts := zonedTime.FindStringSubmatch(cell)
+	switch {
+	case parts == nil:
+		return cell, ""
+	case parts[2] == "":
+		return parts[1], "Z"
+	}
+	return parts[1], parts[2] + ":" + cmp.Or(parts[3], "00")
 }
 
 // reformat converts a text that has one of some layouts, and leaves any other text as it is.

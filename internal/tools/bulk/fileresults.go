@@ -38,7 +38,7 @@ func needsNewKey(v exitcode.Result) bool {
 func (w *sending) String() string {
 	text := fmt.Sprintf("%v, ", w.position)
 	if w.id != "" {
-		text += fmt.Sprintf("%s/%s, key %q: ", textutil.OneLine(w.kind), textutil.OneLine(w.id), w.key)
+		text += fmt.Sprintf("%s/%s, key %q: ", w.kind, w.id, w.key)
 	}
 	if w.result.Status == exitcode.Rejected && w.result.Reason != reasonHeld {
 		text += "rejected: "
@@ -59,7 +59,7 @@ func (w *sending) String() string {
 	if w.result.Unfinished {
 		text += "; " + exitcode.UnfinishedAdvice
 	}
-	return text
+	return textutil.OneLine(text)
 }
 
 // resultsFile is the file that --results names, which gets one JSON object per line. It is unbuffered, so it

@@ -129,7 +129,7 @@ func (c *console) previewEvent(ctx context.Context, q url.Values, action string)
 		p.note("Writ cannot know whether this call took effect. Look up its ID at the receiver before you choose: a wrong choice makes it happen twice or not at all.")
 		offer := func(verdict sinkv1.Call_State, flag, label, follows string) {
 			o.Event, o.Attempts, o.Verdict = l.call.GetEventId(), l.call.GetAttempts(), verdict
-			p.Choices = append(p.Choices, choice{label, follows, fmt.Sprintf("writ sinks settle %s %s --%s", to.GetKind(), o.Event, flag), o})
+			p.Choices = append(p.Choices, choice{label, follows, fmt.Sprintf("writ sinks settle %s %s --%s", to.GetKind(), adminclient.ShellWord(o.Event), flag), o})
 		}
 		offer(sinkv1.Call_TAKEN, "happened", "It happened", "The event counts as delivered, and the call is not repeated.")
 		offer(sinkv1.Call_OPEN, "not-happened", "It did not happen: call again", "The call is made again, under the same id.")

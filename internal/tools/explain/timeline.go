@@ -130,7 +130,7 @@ func SagaOf(info *nodev1.SagaInfo) *Saga {
 
 // Flags returns the command-line flags that select the saga.
 func (s *Saga) Flags() string {
-	return fmt.Sprintf("--tenant %s --entity %s --saga %s", adminclient.ShellWord(s.Tenant), adminclient.ShellWord(s.Entity), adminclient.ShellWord(s.ID))
+	return adminclient.Flag("--tenant", s.Tenant) + " " + adminclient.Flag("--entity", s.Entity) + " " + adminclient.Flag("--saga", s.ID)
 }
 
 // Timeline describes a saga that was listed with its timeline, and finds out what its open calls wait for.
