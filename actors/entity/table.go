@@ -54,6 +54,24 @@ func (t Table[V]) Get(c *Context, key string) (value V, ok bool) {
 	return t.decode(c, e), true
 }
 
+// GetMany returns copies of the values under those of the keys that have one. In a worker, it asks the node at
+// most once, whereas each [Table.Get] of an entry that the worker lacks takes a round trip.
+func (t Table[V]) GetMany(c *Context, keys ...string) map[string]V {
+	t.prefix(c) // checks the name
+	if remote, ok := c.run().Tables().(model.Loader); ok {
+		if err := remote.Load(string(t), keys); err != nil {
+			c.fail(err)
+		}
+	}
+	found := make(map[string]V, len(keys))
+	for _, key := range keys {
+		if value, ok := t.Get(c, key); ok {
+			found[key] = value
+		}
+	}
+	return found
+}
+
 // Put stores a copy of the value under a key.
 func (t Table[V]) Put(c *Context, key string, value V) {
 	if len(key) > maxTableKey {

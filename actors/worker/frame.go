@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"sync/atomic"
@@ -45,10 +46,36 @@ func (w *worker) runFrame(in *workerproto.Frame) ([]byte, error) {
 	out.Results[0] = run(&first, out)
 	encoded, err := out.Encode()
 	if err != nil {
-		out.Results[0], out.Data = []workerproto.Result{failed(fmt.Errorf("its result is too large: %w", err))}, nil
+		result := failed(fmt.Errorf("its result is too large: %w", err))
+		result.TooLarge = amounts(&out.Results[0][0], len(out.Data))
+		out.Results[0], out.Data = []workerproto.Result{result}, nil
 		return out.Encode()
 	}
 	return encoded, nil
+}
+
+// amounts measures a result, whose payloads have the given size together, by each of a node's limits.
+func amounts(r *workerproto.Result, size int) map[string]int {
+	length := func(s *workerproto.Span) int { return int(cmp.Or(s, &workerproto.Span{})[1]) }
+	state, event, timers := length(r.State), 0, map[string]bool{}
+	for _, e := range r.Entries {
+		if e.Value != nil {
+			state = max(state, length(&e.Value.Data))
+		}
+	}
+	for _, e := range r.Events {
+		event = max(event, length(&e.Message.Data))
+	}
+	for _, change := range r.Timers {
+		timers[change.Name] = true
+		if change.Set != nil {
+			event = max(event, length(&cmp.Or(change.Set.Event, change.Set.Command, &workerproto.Message{}).Data))
+		}
+	}
+	return map[string]int{
+		workerproto.LimitState: state, workerproto.LimitReply: length(r.Reply), workerproto.LimitEvent: event, workerproto.LimitRows: len(r.Events),
+		workerproto.LimitTimers: len(timers), workerproto.LimitEntries: len(r.Entries), workerproto.LimitRecord: size,
+	}
 }
 
 func newResults(tasks int) *workerproto.Frame {

@@ -53,7 +53,8 @@ func TestOneMessageDoesNotSpoilAFrame(t *testing.T) {
 			for _, results := range out.Results {
 				got = append(got, len(results))
 			}
-			if !slices.Equal(got, test.results) || (out.Results[0][0].Error != nil) != (test.n == huge) {
+			if !slices.Equal(got, test.results) || (out.Results[0][0].Error != nil) != (test.n == huge) ||
+				(out.Results[0][0].TooLarge[workerproto.LimitState] > workerproto.MaxFrame/2) != (test.n == huge) {
 				t.Errorf("message %d: %v results, want %v; the first is %+v", test.n, got, test.results, out.Results[0][0])
 			}
 		})

@@ -1,8 +1,11 @@
 package worker
 
 import (
+	"bytes"
+	"cmp"
 	"errors"
 	"slices"
+	"sort"
 	"strings"
 
 	"writ/base/model"
@@ -14,6 +17,16 @@ import (
 type missingError struct {
 	pending    bool
 	table, key string
+	keys       []string // those that the handler looks up; nil for a range
+}
+
+// need returns the request for the missing data, and adds its keys to a frame.
+func (e *missingError) need(out *workerproto.Frame) *workerproto.Need {
+	need := &workerproto.Need{Pending: e.pending, Table: e.table, From: out.Add([]byte(e.key))}
+	for _, key := range e.keys {
+		need.Keys = append(need.Keys, out.Add([]byte(key)))
+	}
+	return need
 }
 
 func (*missingError) Error() string { return "the node has not sent what the handler reads" }
@@ -27,6 +40,19 @@ type tables struct {
 
 func (t *tables) First(from, to string) (*model.Entry, error) {
 	return model.FirstOver(&t.changes, t.pages, from, to)
+}
+
+// Load implements model.Loader.
+func (t *tables) Load(table string, keys []string) error {
+	missing := slices.DeleteFunc(slices.Clone(keys), func(key string) bool {
+		_, changed := t.changes.find(table + "\x00" + key)
+		return changed || t.pages.at(table, key) != nil
+	})
+	if len(missing) == 0 {
+		return nil
+	}
+	slices.Sort(missing)
+	return &missingError{table: table, key: missing[0], keys: slices.Compact(missing)}
 }
 
 // changes holds the table entries that a task has written or deleted, sorted by key.
@@ -52,20 +78,52 @@ func (l *changes) First(from, to string) (*model.Entry, error) {
 }
 
 // pages reads the pages of a task.
-type pages struct{ run *taskRun }
+type pages struct {
+	run    *taskRun
+	sorted []workerproto.Page // none lies within an earlier one
+}
+
+// newPages prepares the pages of a task for bisection. They may overlap, and be in any order.
+func newPages(r *taskRun) pages {
+	p := pages{run: r}
+	for _, page := range slices.SortedFunc(slices.Values(r.task.Pages), func(a, b workerproto.Page) int {
+		return cmp.Or(strings.Compare(a.Table, b.Table), bytes.Compare(r.bytes(a.From), r.bytes(b.From)))
+	}) {
+		if n := len(p.sorted); n > 0 && p.sorted[n-1].Table == page.Table {
+			if end := p.sorted[n-1].To; end == nil || page.To != nil && bytes.Compare(r.bytes(*page.To), r.bytes(*end)) <= 0 {
+				continue
+			}
+		}
+		p.sorted = append(p.sorted, page)
+	}
+	return p
+}
+
+// at returns a page that covers a key, or nil.
+func (p pages) at(table, key string) *workerproto.Page {
+	i := sort.Search(len(p.sorted), func(i int) bool {
+		page := &p.sorted[i]
+		return page.Table > table || page.Table == table && string(p.run.bytes(page.From)) > key
+	}) - 1
+	if i < 0 || p.sorted[i].Table != table || p.sorted[i].To != nil && key >= string(p.run.bytes(*p.sorted[i].To)) {
+		return nil
+	}
+	return &p.sorted[i]
+}
 
 // First implements model.Entries for a range within one table.
 func (p pages) First(from, to string) (*model.Entry, error) {
 	table, key, _ := strings.Cut(from, "\x00")
 	r, prefix := p.run, table+"\x00"
 	for prefix+key < to {
-		at := slices.IndexFunc(r.task.Pages, func(page workerproto.Page) bool {
-			return page.Table == table && string(r.bytes(page.From)) <= key && (page.To == nil || key < string(r.bytes(*page.To)))
-		})
-		if at < 0 {
-			return nil, &missingError{table: table, key: key}
+		page := p.at(table, key)
+		if page == nil {
+			missing := &missingError{table: table, key: key}
+			if to == from+"\x00" {
+				missing.keys = []string{key}
+			}
+			return nil, missing
 		}
-		page := r.task.Pages[at]
 		i, _ := slices.BinarySearchFunc(page.Entries, key, func(e workerproto.Entry, key string) int {
 			return strings.Compare(string(r.bytes(e.Key)), key)
 		})

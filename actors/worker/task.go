@@ -32,7 +32,7 @@ type taskRun struct {
 // results' payloads to the response frame "out", and calls beginStep before each handler.
 func runTask(registry *model.Registry, in *workerproto.Frame, task *workerproto.Task, out *workerproto.Frame, beginStep func()) (results []workerproto.Result) {
 	r := &taskRun{task: task, in: in, out: out, def: registry.Kind(task.Kind), exists: task.Exists}
-	r.state, r.tables.pages = r.bytes(task.State), pages{r}
+	r.state, r.tables.pages = r.bytes(task.State), newPages(r)
 	began := time.Now()
 	for i, before := 0, len(out.Data); i < len(task.Steps) && len(out.Data)-before < maxTaskBytes; i++ {
 		beginStep()
@@ -76,7 +76,7 @@ func (r *taskRun) step(s *workerproto.Step) (result workerproto.Result) {
 	defer func() {
 		p := recover()
 		if missing, ok := errors.AsType[*missingError](c.Failure()); ok {
-			result = workerproto.Result{Need: &workerproto.Need{Pending: missing.pending, Table: missing.table, From: r.out.Add([]byte(missing.key))}}
+			result = workerproto.Result{Need: missing.need(r.out)}
 		} else if c.Failure() != nil {
 			result = failed(c.Failure())
 		} else if p != nil {

@@ -27,6 +27,11 @@ type Entries interface {
 // second argument holds the table's entries before the changes, and may be nil. An entry that a change
 // replaces or removes is never read.
 func FirstOver(changes, below Entries, from, to string) (*Entry, error) {
+	return firstOver(changes, below, from, to, func(deleted string) string { return deleted + "\x00" })
+}
+
+// firstOver is [FirstOver] with a function that says where to continue after a deleted key.
+func firstOver(changes, below Entries, from, to string, after func(deleted string) string) (*Entry, error) {
 	for from < to {
 		change, err := changes.First(from, to)
 		if err != nil {
@@ -44,7 +49,7 @@ func FirstOver(changes, below Entries, from, to string) (*Entry, error) {
 		if change == nil || change.Type != "" {
 			return change, nil
 		}
-		from = change.Key + "\x00"
+		from = after(change.Key)
 	}
 	return nil, nil
 }
@@ -72,7 +77,12 @@ func (l *changedEntries) First(from, to string) (*Entry, error) {
 }
 
 // SetTables sets the stored table entries that the handler can read. By default there are none.
-func (r *Run) SetTables(tables Entries) { r.tables = tables }
+func (r *Run) SetTables(tables Entries) {
+	r.tables = tables
+	if r.rare != nil {
+		r.rare.gaps = nil
+	}
+}
 
 // Entries returns the table entries that the handler has put or deleted, sorted by key.
 func (r *Run) Entries() []*Entry { return r.entries }
@@ -83,9 +93,32 @@ func (r *Run) Tables() Entries { return r.tables }
 // FirstEntry returns the first entry of the entity's tables in the given key range, as [Entries.First] does.
 // It also sees the changes that the handler has made so far.
 func (r *Run) FirstEntry(from, to string) (*Entry, error) {
-	return FirstOver(&r.entries, r.tables, from, to)
+	start := from
+	if r.rare != nil {
+		start = r.rare.gaps.after(from)
+	}
+	return firstOver(&r.entries, r.tables, start, to, func(deleted string) string {
+		next := deleted + "\x00"
+		if deleted == from && next == to { // a lookup
+			return to
+		}
+		empty := &r.writeRare().gaps
+		empty.add(from, next)
+		return empty.after(next)
+	})
+}
+
+// Loader is implemented by [Entries] that are fetched from elsewhere.
+type Loader interface {
+	// Load fetches the entries of one table under several keys at once.
+	Load(table string, keys []string) error
 }
 
 // SetEntry puts or removes the table entry e directly, without the checks that entity.Table makes on its name and
 // key.
-func (r *Run) SetEntry(e *Entry) { r.entries.set(e) }
+func (r *Run) SetEntry(e *Entry) {
+	r.entries.set(e)
+	if r.rare != nil && e.Type != "" {
+		r.rare.gaps.fill(e.Key)
+	}
+}

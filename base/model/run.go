@@ -38,6 +38,7 @@ type rareChanges struct {
 	journaled   []JournalChange
 	traceparent string
 	saga        SagaRun
+	gaps        gaps
 }
 
 func (r *Run) readRare() rareChanges {

@@ -294,7 +294,20 @@ type Result struct {
 	Stack string `json:"stack,omitempty"`
 	// Unencodable marks the Error of a sink function that has returned a reply which does not fit its type.
 	Unencodable bool `json:"unencodable,omitempty"`
+	// TooLarge marks the Error for a result that does not fit into a frame. It measures that result by each limit.
+	TooLarge map[string]int `json:"too_large,omitempty"`
 }
+
+// These are the keys of Result.TooLarge.
+const (
+	LimitState   = "entities.State"
+	LimitReply   = "entities.Reply"
+	LimitEvent   = "entities.Event"
+	LimitRows    = "entities.Rows"
+	LimitTimers  = "entities.Timers"
+	LimitEntries = "entities.Entries"
+	LimitRecord  = "entities.Record"
+)
 
 // Succeeded reports whether the step's changes take effect.
 func (r *Result) Succeeded() bool {
@@ -338,6 +351,8 @@ type Need struct {
 	From    Span   `json:"from"`
 	Reverse bool   `json:"reverse,omitempty"`
 	To      *Span  `json:"to,omitempty"`
+	// Keys lists the keys that the handler looks up, of which From is one. It is empty for a range.
+	Keys []Span `json:"keys,omitempty"`
 }
 
 // Emission is an emitted event.

@@ -1,7 +1,6 @@
 package remote
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -154,7 +153,7 @@ const maxDepth = 1000
 // decoder, it also refuses a known field that is encoded with the wrong wire type.
 func validate(of protoreflect.MessageDescriptor, data []byte, depth int) error {
 	if depth == 0 {
-		return errors.New("its messages are nested too deeply")
+		return fmt.Errorf("its messages are nested too deeply: the limit is %d levels", maxDepth)
 	}
 	fields := of.Fields()
 	for len(data) > 0 {

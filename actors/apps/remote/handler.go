@@ -257,7 +257,7 @@ func (h *call) newTask(first step, ahead model.Lookahead, chainLimit int) (*task
 	if h.role == Deadline && len(t.pending) > 0 {
 		t.steps[0].data = t.pending[0].Data
 	}
-	return t, h.extend(t, ahead, chainLimit), t.checkRead()
+	return t, h.extend(t, ahead, chainLimit), t.fit(nil)
 }
 
 // exchange sends a task, which holds messages for one entity, to a worker and waits for the results. The
@@ -291,8 +291,9 @@ func (h *call) exchange(t *task) error {
 				p.suspects.clear(t)
 			}
 			return nil
-		case time.Since(began) > readTime && len(t.pages) > len(t.kind.Tables)+maxSlowReads:
-			return model.Errorf(model.TooLarge, "the handler has read tables for more than %v: read fewer entries for one message", readTime)
+		case time.Since(began) > readTime && t.misses > maxSlowReads:
+			return model.Errorf(model.TooLarge, "the handler has read tables for more than %v, in %d round trips: get many keys in one call (get_many), or read fewer entries for one message",
+				readTime, t.misses).With("limit", "of a worker's reads")
 		case time.Since(began) > workerproto.AnswerTimeout:
 			return h.unavailable(t, errOverloaded)
 		}
@@ -302,7 +303,7 @@ func (h *call) exchange(t *task) error {
 	}
 }
 
-// maxSlowReads is the number of pages of table entries that a worker may fetch for one message even after
+// maxSlowReads is the number of times that a worker may ask for table entries for one message even after
 // readTime has passed. A handler that exceeds both maxSlowReads and readTime fails with TOO_LARGE, because it
 // reads too much. If it exceeds only readTime, the delay is blamed on busy workers, and a timeout is
 // retryable.
@@ -334,6 +335,10 @@ func (h *call) refusal(r *workerproto.Result) error {
 		h.retryElsewhere()
 	}
 	switch {
+	case r.Error != nil && r.TooLarge != nil:
+		err := h.pool.cfg.Limits.exceededBy(r)
+		h.FailIfTooLarge(err)
+		return h.abort(err)
 	case r.Error != nil:
 		h.fail(Exception)
 		// The runtime treats it like a compiled handler's panic.

@@ -1,10 +1,9 @@
 package remote
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"slices"
+	"sort"
 	"strings"
 
 	"writ/base/model"
@@ -14,12 +13,6 @@ import (
 const (
 	// eagerBytes is the size up to which a declared table is sent whole, before the handler asks for it.
 	eagerBytes = 4 << 10
-	// firstPageBytes is the size of the first page of table entries that a worker gets when its handler reads
-	// a key that was not sent with the task. The size doubles with each further page, so that a scan needs
-	// few round trips. Once the task's pages add up to more than readAheadBytes, a page holds only the
-	// requested key, unless the handler is scanning the table.
-	firstPageBytes = 8 << 10
-	readAheadBytes = 2 << 20
 	// maxReadBytes and maxReadEntries limit how much a worker may read while it handles one message. The byte
 	// limit covers both table entries and pending replies.
 	maxReadBytes   = 16 << 20
@@ -34,7 +27,61 @@ type page struct {
 	table, from, to string
 	entries         []*model.Entry
 	size            int
+	// needed is the part that the handler is known to read, or nil. The rest is read-ahead.
+	needed *keyRange
+	// allowed is the size that the page could have had, from which the next one grows.
+	allowed int
 }
+
+// keyRange stands for the keys with from ≤ key < to. If the field "to" is empty, it has no end.
+type keyRange struct{ from, to string }
+
+// covers reports whether the page, which may be nil, tells whether a key has an entry.
+func (p *page) covers(key string) bool {
+	return p != nil && p.from <= key && (p.to == "" || key < p.to)
+}
+
+func (p *page) key(i int) string { return p.entries[i].Key[len(p.table)+1:] }
+
+// rank counts the entries below a key.
+func (p *page) rank(key string) int {
+	return sort.Search(len(p.entries), func(i int) bool { return p.key(i) >= key })
+}
+
+// neededAt returns the page with the note that the handler reads a key.
+func (p *page) neededAt(key string) page {
+	p.needed = &keyRange{key, p.to}
+	if next := p.rank(key + "\x00"); next < len(p.entries) {
+		p.needed.to = p.key(next)
+	}
+	return *p
+}
+
+// cut returns a part of the page.
+func (p *page) cut(r keyRange) page {
+	part := page{table: p.table, from: r.from, to: r.to, entries: p.entries[p.rank(r.from):], size: len(r.from) + stepOverhead, needed: p.needed}
+	if r.to != "" {
+		part.entries = part.entries[:part.rank(r.to)]
+	}
+	for _, e := range part.entries {
+		part.size += entrySize(e)
+	}
+	return part
+}
+
+// shortened returns the needed part of the page, with up to n entries on either side of its first key.
+func (p *page) shortened(n int) page {
+	r, at := keyRange{p.from, p.to}, p.rank(p.needed.from)
+	if at > n {
+		r.from = p.key(at - n)
+	}
+	if at+n < len(p.entries) {
+		r.to = p.key(at + n)
+	}
+	return p.cut(r)
+}
+
+func entrySize(e *model.Entry) int { return len(e.Key) + len(e.Type) + len(e.Data) + stepOverhead/2 }
 
 // readPage reads a table's entries with from ≤ key < to, up to about the given size in bytes. The entry at
 // "from" is included even if it alone exceeds the size. The parameter "tables" may be nil.
@@ -49,7 +96,7 @@ func readPage(tables model.Entries, table, from, to string, size int) (page, err
 		if e == nil || err != nil {
 			return p, err
 		}
-		more := len(e.Key) + len(e.Type) + len(e.Data) + stepOverhead/2
+		more := entrySize(e)
 		if key := e.Key[len(prefix):]; p.size+more > size && key != from {
 			p.to = key
 			break
@@ -59,7 +106,7 @@ func readPage(tables model.Entries, table, from, to string, size int) (page, err
 	return p, nil
 }
 
-func (p page) encode(f *workerproto.Frame) workerproto.Page {
+func (p *page) encode(f *workerproto.Frame) workerproto.Page {
 	out := workerproto.Page{Table: p.table, From: f.Add([]byte(p.from))}
 	if p.to != "" {
 		out.To = new(f.Add([]byte(p.to)))
@@ -75,7 +122,7 @@ func (p page) encode(f *workerproto.Frame) workerproto.Page {
 func (t *task) addSmallTables(tables model.Entries) {
 	for table := range t.kind.Tables {
 		if p, err := readPage(tables, table, "", "", eagerBytes); err == nil {
-			t.pages, t.extraBytes = append(t.pages, p), t.extraBytes+p.size
+			t.addPages(p)
 		}
 	}
 }
@@ -90,8 +137,9 @@ func (t *task) addPending(stored model.StoredReplies, all bool) error {
 	}
 	found, err := stored.Find(all)
 	for _, r := range found {
-		t.extraBytes += len(r.Data) + stepOverhead
+		t.pendingBytes += len(r.Data) + stepOverhead
 	}
+	_, t.extraBytes = measure(t.pages, t.pendingBytes)
 	found = append([]model.StoredReply{}, found...)
 	if all {
 		t.allPending = found
@@ -104,58 +152,24 @@ func (t *task) addPending(stored model.StoredReplies, all bool) error {
 // supply extends the task with the data that the worker has asked for: a page of table entries, or all of the
 // entity's pending replies.
 func (t *task) supply(c *model.Run, need *workerproto.Need) error {
-	if need.Pending {
-		if t.allPending != nil {
-			return errors.New("the worker asked for the pending replies, which it had got")
-		}
-		if err := t.addPending(c.StoredReplies(), true); err != nil {
-			return err
-		}
-		return t.checkRead()
+	if !need.Pending {
+		return t.supplyEntries(c.Tables(), need)
 	}
-	key, err := t.frame.Bytes(need.From)
-	if err != nil {
+	if t.allPending != nil {
+		return errors.New("the worker asked for the pending replies, which it had got")
+	}
+	if err := t.addPending(c.StoredReplies(), true); err != nil {
 		return err
 	}
-	if err := checkTable(need.Table); err != nil {
-		return err
-	}
-	from := string(key)
-	if slices.ContainsFunc(t.pages, func(p page) bool { return p.table == need.Table && p.from <= from && (p.to == "" || from < p.to) }) {
-		return fmt.Errorf("the worker asked for a key of table %s that it had got", need.Table)
-	}
-	size := max(firstPageBytes, t.extraBytes)
-	if need.Reverse {
-		to, err := t.frame.Bytes(*cmp.Or(need.To, &workerproto.Span{}))
-		if err != nil {
-			return err
-		}
-		return t.addPage(readLastPage(c.Tables(), need.Table, string(to[:min(len(to), maxTableKey+1)]), min(size, readAheadBytes/2)))
-	}
-	if t.extraBytes > readAheadBytes && !slices.ContainsFunc(t.pages, func(p page) bool { return p.table == need.Table && p.to == from }) {
-		size = 0 // the handler is not scanning
-	}
-	return t.addPage(readPage(c.Tables(), need.Table, from, "", min(size, readAheadBytes/2)))
+	return t.fit(nil)
 }
 
-func (t *task) addPage(p page, err error) error {
-	if err != nil {
-		return err
-	}
-	t.pages, t.extraBytes = append(t.pages, p), t.extraBytes+p.size
-	return t.checkRead()
-}
-
-func (t *task) checkRead() error {
-	entries := 0
-	for _, p := range t.pages {
-		entries += len(p.entries) + 1
-	}
+func checkRead(entries, size int) error {
 	switch {
 	case entries > maxReadEntries:
 		return model.TooMany("table entries that a worker reads for one message", "of a worker's reads", entries, maxReadEntries)
-	case t.extraBytes > maxReadBytes:
-		return model.OverLimit("data that a worker reads for one message", "of a worker's reads", t.extraBytes, maxReadBytes)
+	case size > maxReadBytes:
+		return model.OverLimit("data that a worker reads for one message", "of a worker's reads", size, maxReadBytes)
 	}
 	return nil
 }

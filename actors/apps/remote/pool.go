@@ -38,6 +38,8 @@ type Config struct {
 	// MaxBytes limits the memory of the tasks that wait for workers, and of the results that are being received.
 	// The large replies that wait for their commits have as much again.
 	MaxBytes int64
+	// Limits explain why a result does not fit into a frame. They may be zero.
+	Limits Limits
 	// MaxWorkers limits the connected workers. The default is the constant of that name.
 	MaxWorkers int
 	// ResumeLane has a lane delivered soon, if this node leads its emitter. It must not block, and may be nil.

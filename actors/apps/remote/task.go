@@ -25,6 +25,10 @@ type task struct {
 	pending, allPending []model.StoredReply
 	// extraBytes is the size of the table entries and pending replies that are sent with the task.
 	extraBytes int
+	// pendingBytes is the part of it that the replies have.
+	pendingBytes int
+	// misses counts the round trips in which the worker has asked for table entries.
+	misses int
 	// suspect is set if the task's first message may have crashed a worker: an earlier worker was lost before
 	// it answered that message. See [suspects].
 	suspect bool

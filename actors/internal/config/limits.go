@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"unicode/utf8"
 
+	"writ/actors/apps/remote"
 	"writ/base/model"
 )
 
@@ -148,6 +149,11 @@ func (l Limits) Validate() error {
 		errs = append(errs, errors.New("limits entities.Name and entities.Key must be at most 4096"))
 	}
 	return errors.Join(errs...)
+}
+
+// OfResults returns the limits that apply to the results of workers.
+func (l Limits) OfResults() remote.Limits {
+	return remote.Limits{State: l.State, Reply: l.Reply, Event: l.Event, Rows: l.Rows, Timers: l.Timers, Entries: l.Entries, Record: l.Record}
 }
 
 // LimitName returns the name under which docs/reference/limits.md lists a field of Limits.

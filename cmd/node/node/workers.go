@@ -14,6 +14,7 @@ import (
 // for a worker may use up to a sixteenth of the memory budget.
 func (n *Node) newWorkers() *remote.Pool {
 	return remote.NewPool(remote.Config{
+		Limits:     n.cfg.Limits.Entities.OfResults(),
 		MaxWorkers: remote.WorkerLimit(n.cfg.Limits.Gateway.Connections),
 		Node:       n.cfg.ID, Logger: n.log, Failures: n.failures, Nodes: n.workerAddresses, MaxBytes: int64(n.cfg.Caps.Memory / 16),
 		ResumeLane: func(source, destination model.Ref) { n.local.ResumeRunningCall(source, destination) },

@@ -30,6 +30,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
+	"writ/actors"
 	"writ/actors/apps"
 	"writ/actors/apps/manifest"
 	"writ/actors/apps/remote"
@@ -174,6 +175,7 @@ func (s *session) exchange(f *frame) (*frame, error) {
 
 func (s *session) kinds() []model.Definer {
 	return s.app.Kinds(apps.Runner{Pool: remote.NewPool(remote.Config{
+		Limits: actors.DefaultLimits().OfResults(),
 		Logger: slog.New(slog.DiscardHandler),
 		Direct: func(tasks *workerproto.Frame) (*workerproto.Frame, error) {
 			f, err := s.exchange(&frame{header{Header: tasks.Header}, tasks.Data})

@@ -199,4 +199,37 @@ class Kits(unittest.TestCase):
         self.assertIn(b"\x78\x01", writ.marshal(pickle.loads(pickle.dumps(thing))))
 
 
+class LargeTables(unittest.TestCase):
+    def test_lookups_and_limits(self):
+        large, runs = writ.App("large.v1"), []
+        boxes = large.kind("box", c.Box)
+        items = boxes.table("items", c.Item)
+        keys = [f"{i:06}" for i in range(30_000)]
+
+        @boxes.command
+        def fill(ctx: writ.Context, b: c.Box, cmd: c.Add) -> c.Box:
+            for i in range(b.total, b.total + cmd.n):
+                items.put(ctx, f"{i:06}", c.Item("", 1))
+            b.total += cmd.n
+            return b
+
+        @boxes.command
+        def read(ctx: writ.Context, b: c.Box, cmd: c.Label) -> c.Total:
+            runs.append(cmd.label)
+            if cmd.label == "many":
+                return c.Total(len(items.get_many(ctx, keys[::30])), 0)
+            return c.Total(sum(items.get(ctx, key).n for key in keys[::-1000]), 0)
+
+        with Runtime(large) as runtime:
+            for _ in range(3):
+                runtime.call(fill, "a", c.Add(10_000, ""))
+            self.assertEqual(runtime.call(read, "a", c.Label("each")).count, 30)
+            self.assertEqual(runtime.call(read, "a", c.Label("many")).count, 1000)
+            self.assertEqual(runs.count("many"), 2)
+        runtime = Runtime(large)
+        with self.assertLogs("writ"), self.assertRaisesRegex(writ.NotExecutedError, "TOO_LARGE.*entities.Entries"):
+            runtime.call(fill, "b", c.Add(60_000, ""))
+        runtime.close()
+
+
 unittest.main()
