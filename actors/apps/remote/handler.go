@@ -306,8 +306,8 @@ func (h *call) exchange(t *task) error {
 // maxSlowReads is the number of times that a worker may ask for table entries for one message even after
 // readTime has passed. A handler that exceeds both maxSlowReads and readTime fails with TOO_LARGE, because it
 // reads too much. If it exceeds only readTime, the delay is blamed on busy workers, and a timeout is
-// retryable.
-const maxSlowReads = 64
+// retryable. Each scattered lookup takes a round trip, and a busy machine must not refuse a hundred of them.
+const maxSlowReads = lastWholeCheck
 
 // unavailable returns the retryable error for a message that no worker has answered. The error's reason is
 // normally NOT_YET, because NOT_EXECUTED would make the router try other nodes. A message from a timer gets
