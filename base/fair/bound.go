@@ -75,7 +75,8 @@ func (b *Bound) Admits(now time.Time, w Work, ahead int) bool {
 	}
 	wait := time.Duration(ahead) * b.pace()
 	if b.Restricts(now, w) {
-		return wait <= b.allowance(now, w, TargetDelay)
+		// A queue whose items are all late serves none, and so cannot measure its pace. Keep it short until it has.
+		return wait <= b.allowance(now, w, TargetDelay) && (b.items >= paceItems || ahead < paceItems)
 	}
 	// Nothing has been late so far, so trust only a prediction that is well founded and far off.
 	return b.busy < paceTime || b.items < paceItems || wait <= 2*w.left(now)

@@ -86,6 +86,24 @@ func TestOverloadKeepsThroughputAndEnds(t *testing.T) {
 	}
 }
 
+// Items that are all late are never served, so the queue cannot measure its pace.
+func TestOverloadWithoutAPaceKeepsTheQueueShort(t *testing.T) {
+	for seed := range uint64(30) {
+		s, _ := drawServer(seed)
+		s.free = s.now.Add(s.timeout) // a stall, during which nothing is measured
+		for range overloadMisses {
+			s.Refuse(s.now, Work{})
+		}
+		s.offer(int(time.Second/(s.cost/5)), s.cost/5)
+		if len(s.queue) > paceItems {
+			t.Errorf("seed %d: %d items wait in an overloaded queue of unknown pace", seed, len(s.queue))
+		}
+		if !s.Admits(s.now, Work{Deadline: s.now.Add(s.timeout), Seniority: Begun}, len(s.queue)) {
+			t.Errorf("seed %d: a call that may have been executed is refused", seed)
+		}
+	}
+}
+
 func TestFewImpatientCallersAreNoOverload(t *testing.T) {
 	var b Bound
 	now := time.Unix(1, 0)

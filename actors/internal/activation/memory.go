@@ -138,16 +138,21 @@ func (m *memory) request(c *admission.Call) (err error) {
 	return err
 }
 
-// onGrant lets the call start for which a loan was requested.
+// onGrant lets the call start for which a loan was requested, or refuses it if it is late. The entity's next call then
+// needs a request of its own, because the pool has neither admitted nor measured it.
 func (m *memory) onGrant(l *admission.Loan) {
-	for class := range m.requests {
-		if r := &m.requests[class]; r.loan == l {
-			r.granted = true
-			if l.Refusal != nil && m.a.usage.Queue.Remove(l.Call()) {
+	for class := range admission.Classes {
+		if m.requests[class].loan != l {
+			continue
+		}
+		m.requests[class].granted = true
+		if l.Refusal != nil {
+			m.withdraw(class)
+			if m.a.usage.Queue.Remove(l.Call()) {
 				l.Call().Refuse(l.Refusal)
 			}
-			m.a.scheduler.runSlice()
 		}
+		m.a.scheduler.runSlice()
 	}
 }
 

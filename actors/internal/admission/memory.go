@@ -211,7 +211,9 @@ func (p *Pool) grant() {
 		}
 		p.measure(l)
 		if !l.returned {
-			l.begin()
+			if l.Refusal == nil {
+				l.begin()
+			}
 			l.granted(l)
 		}
 		p.waiters.Add(-1)
@@ -283,7 +285,8 @@ type Loan struct {
 	// call is the client's call for which RequestWakeup has made the request, or nil. work describes it.
 	call *Call
 	work fair.Work
-	// Refusal is set before the request is granted if that call has waited too long, and must be refused with it.
+	// Refusal is set if that call has waited too long, and must be refused with it. The callback then runs without
+	// any bytes having been reserved.
 	Refusal error
 
 	// The pool's mutex guards these fields.

@@ -1,8 +1,10 @@
 package admission
 
 import (
+	"math/rand/v2"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"writ/base/model"
@@ -30,6 +32,38 @@ func TestWaitersAreWokenInOrderAndFewAtATime(t *testing.T) {
 			t.Fatalf("after %d have returned their loans, %d are woken, want the first %d", i, len(woken), len(want))
 		}
 		l.Return()
+	}
+}
+
+// Late calls that took memory would leave the queue only as fast as work ends, and make the calls behind them late too.
+func TestLateCallsTakeNoMemory(t *testing.T) {
+	for seed := range uint64(20) {
+		synctest.Test(t, func(t *testing.T) {
+			random, p := rand.New(rand.NewPCG(seed, 0)), newPool()
+			full := p.Lend(owner, poolBytes)
+			late, refused, started := 1+random.IntN(3*maxWoken), 0, 0
+			for i := range late + 1 {
+				c := &Call{Ref: owner, Retried: true, Deadline: time.Now().Add(time.Second)}
+				if i == late {
+					c.Deadline = c.Deadline.Add(time.Minute)
+				}
+				_, err := p.RequestWakeup(c, poolBytes, func(l *Loan) {
+					if l.Refusal != nil {
+						refused++
+					} else {
+						started++
+					}
+				})
+				if err != nil {
+					t.Fatalf("seed %d: %v", seed, err)
+				}
+			}
+			<-time.After(time.Second)
+			full.Return()
+			if refused != late || started != 1 || p.used.Load() != poolBytes {
+				t.Errorf("seed %d: %d of %d late calls are refused, %d started, and %d bytes are reserved", seed, refused, late, started, p.used.Load())
+			}
+		})
 	}
 }
 
