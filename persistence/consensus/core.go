@@ -121,6 +121,9 @@ type Status struct {
 	Goal uint64
 	// Contacts counts the messages from leaders.
 	Contacts uint64
+	// Announced is the commit index in the latest of them. It is 0 while that leader has committed nothing in its
+	// term, and so does not know what its predecessor has committed.
+	Announced uint64
 }
 
 // Core is one replica of a group. It is not safe for concurrent use.

@@ -183,7 +183,7 @@ func (c *Core) observeMessage(m Message) {
 	case current && (kind == pb.MsgApp || kind == pb.MsgHeartbeat || kind == pb.MsgSnap):
 		c.contact, c.orphan = c.now, false
 		c.campaignIn(SilenceTicks + 1)
-		c.status.Contacts++
+		c.status.Contacts, c.status.Announced = c.status.Contacts+1, m.committed
 		c.heardCommit = max(c.heardCommit, m.committed)
 		c.status.Goal = cmp.Or(c.status.Goal, m.committed)
 	case kind == pb.MsgPreVote && c.status.Leader.Node != "":

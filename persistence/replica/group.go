@@ -74,8 +74,8 @@ type group struct {
 // view is the status of the group's Raft core, as the node's event loop last published it.
 type view struct {
 	consensus.Status
-	contact time.Time     // when a leader was last heard
-	stale   chan struct{} // closed when the Role changes
+	freshness freshness
+	stale     chan struct{} // closed when the Role changes
 
 	lag         time.Duration // see Status
 	followerLag map[string]time.Duration
@@ -217,8 +217,8 @@ func (g *group) await(ctx context.Context, r *request) error {
 func (g *group) show(s consensus.Status, now time.Time) {
 	g.viewMu.Lock()
 	defer g.viewMu.Unlock()
-	if s.Contacts != g.latest.Contacts {
-		g.latest.contact = now
+	if s.Contacts != g.latest.Contacts && s.Announced > 0 {
+		g.latest.freshness.hear(commitMark{s.Announced, now}, g.applied.Load())
 	}
 	if s.Role != g.latest.Role {
 		close(g.latest.stale)

@@ -47,6 +47,34 @@ func (t *commitTimes) lag(index uint64, now time.Time) time.Duration {
 	return 0
 }
 
+// freshness remembers three of the commit indexes that leaders have announced, the oldest first: one that is applied,
+// one that the applier works toward, and the latest. A busy follower may never reach the latest, so the second stays
+// until it is reached.
+type freshness [3]commitMark
+
+// hear notes an announcement.
+func (f *freshness) hear(m commitMark, applied uint64) {
+	m.index = max(m.index, f[2].index) // messages can overtake each other
+	switch {
+	case applied >= f[2].index:
+		*f = freshness{f[2], m, m}
+	case applied >= f[1].index:
+		*f = freshness{f[1], m, m}
+	default:
+		f[2] = m
+	}
+}
+
+// asOf returns the time of the latest remembered announcement that the given index covers.
+func (f *freshness) asOf(applied uint64) time.Time {
+	for _, m := range slices.Backward(f[:]) {
+		if applied >= m.index {
+			return m.at
+		}
+	}
+	return time.Time{}
+}
+
 // measureLag publishes how far this replica and its followers are behind. Only the event loop calls it.
 func (g *group) measureLag(now time.Time) {
 	commit, applied := g.core.KnownCommit(), g.applied.Load()

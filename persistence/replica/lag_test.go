@@ -26,6 +26,22 @@ func TestCommitTimesStaySmallAndAccurate(t *testing.T) {
 	}
 }
 
+// A follower whose applier stays behind never reaches the latest commit, but its data still gets younger.
+func TestAgeOfABusyFollowerIsAnUpperBound(t *testing.T) {
+	for _, behind := range []uint64{0, 1, 7, 300} {
+		var f freshness
+		at := func(index uint64) time.Time { return time.Unix(int64(index), 0) } // one entry per second
+		for commit := behind + 1; commit < 2000; commit++ {
+			applied := commit - behind
+			f.hear(commitMark{commit, at(commit)}, applied)
+			asOf := f.asOf(applied)
+			if asOf.After(at(applied)) || commit > 1000 && asOf.Before(at(applied-behind)) {
+				t.Fatalf("%d entries behind: the data of %v is reported as that of %v", behind, at(applied), asOf)
+			}
+		}
+	}
+}
+
 // throttledThree starts three nodes, of which c stops reading large messages after 100 KiB.
 func throttledThree(t *testing.T) (*cluster, *throttle) {
 	t.Helper()
@@ -65,8 +81,12 @@ func TestBacklogCountsAsLagAndDoesNotDelayTheMetaGroup(t *testing.T) {
 		if byLeader, own := lags(); min(byLeader, own) < 9*time.Second || max(byLeader, own) > 11*time.Second {
 			t.Errorf("after 10 s, the leader sees a lag of %v, and the follower one of %v", byLeader, own)
 		}
+		age := func() time.Duration { return time.Since(c.host("c").Replica(0).Status().AsOf) }
+		if got := age(); got < 10*time.Second || got > 12*time.Second {
+			t.Errorf("a follower that hears its leader, but lacks an entry since 10 s, reports the age %v", got)
+		}
 		link.release()
-		eventually(t, "the lag to end", func() bool { byLeader, own := lags(); return byLeader+own == 0 })
+		eventually(t, "the lag to end", func() bool { byLeader, own := lags(); return byLeader+own == 0 && age() < time.Second })
 	})
 }
 

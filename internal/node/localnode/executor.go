@@ -30,13 +30,11 @@ func (n *Node) Searchable(shard uint32) (none query.Replica) {
 		return query.Replica{Store: r.Store(), Leadership: leadership}
 	}
 	st := r.Status()
-	// Do not use a replica that is still catching up. Its query results would be incomplete but look up to
-	// date, because the staleness that they report (Age) is only the time since the last contact with the
-	// leader.
+	// Leave the query to another replica while this one is catching up.
 	if ready, _ := r.Ready(); st.State != replica.Serving || st.AppliedIndex == 0 || !ready && st.Leader != "" {
 		return none
 	}
-	return query.Replica{Store: r.Store(), Age: max(0, time.Since(st.Contact)), Leaderless: st.Leader == ""}
+	return query.Replica{Store: r.Store(), Age: max(0, time.Since(st.AsOf)), Leaderless: st.Leader == ""}
 }
 
 // Executor passes routed calls to this node's runtime. Before the cluster is formed, it returns NOT_EXECUTED.

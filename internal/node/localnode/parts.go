@@ -69,15 +69,14 @@ func (p *Parts) Window(kind string) time.Duration {
 	return guarantee.WindowOf(&contract, def)
 }
 
-// Freshness returns the local replica's applied index and the time since it last heard from its leader. Stale
-// reads report both.
+// Freshness returns the local replica's applied index and the age of its data. Stale reads report both.
 func (p *Parts) Freshness(shard uint32) (logIndex uint64, age time.Duration) {
 	r := p.Host.Replica(shard)
 	if r == nil {
 		return 0, 0
 	}
 	st := r.Status()
-	return st.AppliedIndex, max(0, time.Since(st.Contact))
+	return st.AppliedIndex, max(0, time.Since(st.AsOf))
 }
 
 // handlersTimeout limits how long Close waits for running handlers.
