@@ -111,7 +111,7 @@ linters:
             - "**/test/chaos/*.go"
             - "**/test/check/*.go"
           allow: [
-            writ/actors/client$, writ/connectors$, writ/connectors/, writ/base/format$, writ/base/testutil$,
+            writ/actors/client$, writ/connectors$, writ/connectors/, writ/base/credential$, writ/base/format$, writ/base/testutil$,
             writ/internal/tools/process$, writ/proto/, writ/test/,
           ]
           deny: *others

@@ -87,6 +87,12 @@ type Promise struct {
 	Tuning []string
 	// RepliesLate must be set by a connector that uses Result.Late.
 	RepliesLate bool
+	// ReceiverByID is set if each id of the sink is a receiver of its own, which gets one attempt at a time, and whose
+	// failures say nothing about the others. It needs OpenMark.
+	ReceiverByID bool
+	// GiveUpAfter, if not 0, is how long after its first attempt a call ends instead of being retried or parked. It
+	// needs ReceiverByID.
+	GiveUpAfter time.Duration
 }
 
 // Event is one event of a lane. Every field but TraceParent, InDoubt, Attempt and SenderEpoch is the same

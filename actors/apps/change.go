@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/apps/manifest"
 	"writ/base/format"
 	"writ/base/model"
 	"writ/base/problem"
@@ -106,6 +107,9 @@ func (v *Version) CheckFormat(active uint32) (err error) {
 	for _, k := range v.Manifest.GetKinds() {
 		if slices.ContainsFunc(k.GetRequests(), func(r *appv1.Request) bool { return r.GetUnknown() != appv1.Request_ANSWER }) {
 			require(format.UnknownAnswers, "an app of this library with requests to entities")
+		}
+		if slices.ContainsFunc(k.GetSinks(), manifest.NeedsManyReceivers) {
+			require(format.ManyReceivers, "a sink with many receivers")
 		}
 	}
 	return err

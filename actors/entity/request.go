@@ -84,19 +84,23 @@ func (d Requester[S, C, R]) OnAnswer(k *Kind[S], fn func(*Context, S, Answer[C, 
 }
 
 // UnknownAnswer says that a request may or may not have taken effect, for example because the entity has deferred its
-// reply and never completed it.
+// reply and never completed it, or because a sink has given it up.
 type UnknownAnswer[C proto.Message] struct {
 	Request C
-	// Reason is stable, such as REPLY_TIMEOUT. Message is for people.
+	// Reason is stable, such as REPLY_TIMEOUT or GIVEN_UP. Message is for people.
 	Reason, Message string
 }
 
 // OnUnknown defines the event handler that receives an unknown outcome in place of an answer. Without one, such an
 // outcome parks its lane. Call it after [Requester.OnAnswer].
 func (d Requester[S, C, R]) OnUnknown(k *Kind[S], fn func(*Context, S, UnknownAnswer[C]) error) {
+	onUnknown(k, d.to, fn)
+}
+
+func onUnknown[S, C proto.Message](k *Kind[S], to string, fn func(*Context, S, UnknownAnswer[C]) error) {
 	var command C
-	k.def.MustBeOpen("a request to %s", d.to)
-	k.def.AddUnknown(d.to, string(proto.MessageName(command)), fn == nil, func(r *model.Run, s proto.Message, raw *sinkv1.Answer) error {
+	k.def.MustBeOpen("a request to %s", to)
+	k.def.AddUnknown(to, string(proto.MessageName(command)), fn == nil, func(r *model.Run, s proto.Message, raw *sinkv1.Answer) error {
 		c := (*Context)(r)
 		a := UnknownAnswer[C]{model.TypeOf(command).New().Interface().(C), raw.GetReason(), raw.GetMessage()}
 		if err := decodeKnown(raw.GetEvent().GetValue(), a.Request); err != nil {

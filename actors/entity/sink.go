@@ -135,6 +135,12 @@ func (d Sink[S, Q, A]) OnAnswer(k *Kind[S], fn func(*Context, S, Answer[Q, A]) e
 	})
 }
 
+// OnUnknown defines the event handler that receives, in place of an answer, each request that the sink has given up
+// although it may have taken effect. A sink with the setting "give_up_after" needs it. Call it after [Sink.OnAnswer].
+func (d Sink[S, Q, A]) OnUnknown(k *Kind[S], fn func(*Context, S, UnknownAnswer[Q]) error) {
+	onUnknown(k, d.name, fn)
+}
+
 // WithoutAnswer declares that the kind does not need the outcome of its requests. Call it instead of
 // OnAnswer. If the receiver declines a request, the request's lane is then parked.
 func (d Sink[S, Q, A]) WithoutAnswer(k *Kind[S]) { d.attach(k, nil) }

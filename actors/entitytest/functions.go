@@ -79,8 +79,10 @@ const (
 
 // workerSettings holds the settings of the connector "worker".
 type workerSettings struct {
-	KeyWindow connectors.Duration `json:"key_window"`
-	Timeout   connectors.Duration `json:"timeout"`
+	KeyWindow   connectors.Duration `json:"key_window"`
+	Timeout     connectors.Duration `json:"timeout"`
+	Receivers   string              `json:"receivers"`
+	GiveUpAfter connectors.Duration `json:"give_up_after"`
 }
 
 func workerSettingsOf(raw json.RawMessage) (settings *workerSettings) {

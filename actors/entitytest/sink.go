@@ -9,7 +9,9 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
+	"writ/actors/apps/manifest"
 	"writ/base/format"
 	"writ/connectors"
 	nodev1 "writ/proto/writ/node/v1"
@@ -126,7 +128,10 @@ func (c connector) Promise() connectors.Promise {
 		return connectors.Promise{}
 	}
 	s := cmp.Or(workerSettingsOf(c.Worker), &workerSettings{})
-	return connectors.Promise{OpenMark: true, SendsKey: true, KeyWindow: s.KeyWindow.Or(never), Timeout: s.Timeout.Or(connectors.DefaultTimeout)}
+	return connectors.Promise{
+		OpenMark: true, SendsKey: true, KeyWindow: s.KeyWindow.Or(never), Timeout: s.Timeout.Or(connectors.DefaultTimeout),
+		ReceiverByID: s.Receivers == manifest.ReceiverByID, GiveUpAfter: time.Duration(s.GiveUpAfter),
+	}
 }
 
 func (connector) Check(context.Context) error { return nil }

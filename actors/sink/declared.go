@@ -33,14 +33,14 @@ func CheckDeclarations(registry *model.Registry, known map[string]connectors.Ope
 	s := &Set{cfg: Config{Registry: registry, Connectors: known}}
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(registry.Sinks())) {
-		if err := s.checkDeclaration(registry.Sinks()[name]); err != nil {
+		if err := s.checkDeclaration(name, registry.Sinks()[name]); err != nil {
 			errs = append(errs, fmt.Errorf("sink %q: %w", name, err))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-func (s *Set) checkDeclaration(text string) error {
+func (s *Set) checkDeclaration(name, text string) error {
 	d, err := s.parsePart(text)
 	if err == nil {
 		err = s.checkNames(d)
@@ -50,8 +50,10 @@ func (s *Set) checkDeclaration(text string) error {
 	}
 	connector, err := s.cfg.Connectors[d.connector]([]byte(d.settings), definitions.Secrets(""))
 	if err == nil {
-		connector.Close()
-	} else if _, wrong := errors.AsType[*connectors.SettingError](err); wrong {
+		defer connector.Close()
+		return s.checkGivingUp(name, connector)
+	}
+	if _, wrong := errors.AsType[*connectors.SettingError](err); wrong {
 		return fmt.Errorf("%s: %w", d.connector, err)
 	}
 	return nil

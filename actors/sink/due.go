@@ -36,3 +36,8 @@ func dueIn(err *model.Error, wait time.Duration) *model.Error {
 	}
 	return err.With(dueDetail, max(wait, time.Millisecond).String())
 }
+
+// postponedBy is like dueIn, for a wait that the receiver has asked for or has caused by itself. That is no fault of the sink.
+func postponedBy(err *model.Error, wait time.Duration) *model.Error {
+	return dueIn(err, wait).With(postponedDetail, "true")
+}

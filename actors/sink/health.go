@@ -321,6 +321,9 @@ func (s *Set) Health(ctx context.Context, info *nodev1.DefinitionInfo) {
 		return
 	}
 	info.Warnings = append(info.Warnings, k.warnings...)
+	if n, text := k.receivers.describe(); n > 0 {
+		info.Warnings = append(info.Warnings, text)
+	}
 	var pending string
 	if done, start := s.probe(k); done != nil {
 		select {

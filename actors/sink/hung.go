@@ -94,6 +94,9 @@ func (c *pendingCall) holdRepetition(running int) error {
 	if limited {
 		wait += rand.N(holdJitter)
 	}
+	if c.sink.promise.ReceiverByID {
+		return postponedBy(c.delay(wait, why), wait)
+	}
 	return dueIn(c.delay(wait, why), wait)
 }
 

@@ -89,7 +89,11 @@ func (s *Set) watch(a *Attempt, reply <-chan connectors.Result) {
 		select {
 		case r := <-reply:
 			r.Reason = a.sink.printable(r.Reason)
-			if r.Outcome.Done() || r.Answer != nil { // the receiver works, although it is slow
+			switch {
+			case !r.Outcome.Done() && r.Answer == nil:
+			case a.sink.promise.ReceiverByID:
+				a.sink.receivers.record(a.rows[0], &r)
+			default: // the receiver works, although it is slow
 				a.sink.breaker.record(a.turn.class, r)
 				a.sink.health.called(a.rows[0], a.turn.class, r)
 			}
@@ -221,23 +225,24 @@ func (o *overdueCalls) ended(row *recordv1.Row, call *sinkv1.Call) {
 		if call.GetState() == sinkv1.Call_REFUSED {
 			c.denied = math.MaxUint32
 		}
-		if IsGivenUp(row) || !call.GetSettled() && call.GetState() != sinkv1.Call_DROPPED {
+		endsUnknown := call.GetState() == sinkv1.Call_DROPPED && call.GetBeganAt() != 0 && row.GetEvent() != nil
+		if IsGivenUp(row) || endsUnknown || !call.GetSettled() && call.GetState() != sinkv1.Call_DROPPED {
 			for _, a := range c.running {
 				a.GiveUp()
 			}
 		}
 		c.ended = true
-		c.skipped = call.GetState() == sinkv1.Call_DROPPED && !call.GetSaga()
+		c.skipped = call.GetState() == sinkv1.Call_DROPPED && !call.GetSaga() && !endsUnknown
 		o.compare(name, c, c.reply, c.replier)
 		o.dropReply(c)
 		o.forget(name, c)
 	})
 }
 
-// Problems lists the functions that hang, and the results that have contradicted a verdict.
+// Problems lists the receivers that fail, the functions that hang, and the results that have contradicted a verdict.
 func (s *Set) Problems() []*writv1.Problem {
-	o := &s.overdue
+	failing, o := s.failingReceivers(), &s.overdue
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return append(o.hung(s.cfg.Node), o.contradictions.problems(s.cfg.Node)...)
+	return slices.Concat(failing, o.hung(s.cfg.Node), o.contradictions.problems(s.cfg.Node))
 }

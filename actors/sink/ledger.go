@@ -161,10 +161,10 @@ func keepsDoubt(call *sinkv1.Call) bool {
 func needsProof(call *sinkv1.Call) bool { return call.GetDeadline() != 0 || call.GetSaga() }
 
 // expendable reports whether a call can safely be dropped from the ledger, because nothing would be lost but
-// its count of attempts.
+// its count of attempts. A call that can be given up would lose the time from which that counts.
 func expendable(call *sinkv1.Call) bool {
 	awaitsOrHasVerdict := call.GetState() == sinkv1.Call_UNKNOWN || call.GetSettled() && call.GetState() != sinkv1.Call_OPEN
-	return !keepsDoubt(call) && !call.GetGivenUp() && call.GetUnknownAttempts() == 0 && !awaitsOrHasVerdict && !call.GetRepeated()
+	return !keepsDoubt(call) && !call.GetGivenUp() && call.GetUnknownAttempts() == 0 && !awaitsOrHasVerdict && !call.GetRepeated() && call.GetBeganAt() == 0
 }
 
 func sameEmitter(a, b *sinkv1.Call) bool {

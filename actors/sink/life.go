@@ -87,7 +87,13 @@ func (s *Set) Next(lane Lane) (step Step) {
 		c.Turn.Release()
 		c.Turn, c.resumed = nil, false
 	}
-	step = c.cfg.answerUnknown(c.next(), c.call, row)
+	step = c.next()
+	if step.Refusal.GetKind() == nodev1.Refusal_UNKNOWN_EFFECT && k.givesUp(row) {
+		if err := c.holdGivingUp(); err != nil {
+			return Step{Trouble: err}
+		}
+	}
+	step = c.cfg.answerUnknown(step, k, c.call, row)
 	if len(step.Marks) > 0 {
 		s.overdue.ended(row, c.call)
 	}

@@ -79,7 +79,8 @@ type limiter struct {
 	memory *callMemory
 
 	firsts, retries fair.Queue[*Turn] // by tenant and Turn.function
-	queuedSince     time.Time         // when firsts was last empty
+	lines           lines
+	queuedSince     time.Time // when firsts was last empty
 	// unservedAt is when each function has last lacked a worker since then. That wait says nothing about the sink's load.
 	unservedAt map[string]time.Time
 	streak     int         // first attempts since the last retry
@@ -122,22 +123,30 @@ func (l *limiter) queueOf(t *Turn) (queue *fair.Queue[*Turn], limit int) {
 func (l *limiter) join(t *Turn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	queue, limit := l.queueOf(t)
-	if queue.Len(t.tenant, t.function) >= limit {
+	if queue, limit := l.queueOf(t); queue.Len(t.tenant, t.function) >= limit || !l.lines.join(t) {
 		return false
 	}
+	t.granted = make(chan struct{})
+	if !l.lines.isBehind(t) {
+		l.enqueue(t)
+		l.grant()
+	}
+	return true
+}
+
+// enqueue adds a turn to those that wait for a slot. The caller holds mu.
+func (l *limiter) enqueue(t *Turn) {
 	if l.firsts.Len() == 0 {
 		l.queuedSince = time.Now()
 		l.unservedAt = nil
 	}
-	t.queued, t.granted = true, make(chan struct{})
+	queue, _ := l.queueOf(t)
+	t.queued = true
 	// A turn that the throttle has given a time keeps the order of those times.
 	passed := queue.Trailing(func(other *Turn) bool {
 		return t.class.first() && other.accepted > t.accepted && t.notBefore.IsZero() && other.notBefore.IsZero()
 	}, t.tenant, t.function)
 	queue.Insert(t, passed, t.tenant, t.function)
-	l.grant()
-	return true
 }
 
 // keep holds a turn for its lane's next delivery. It releases the turn if none comes, for example because the lane is paused.
@@ -327,6 +336,11 @@ func (l *limiter) update(t *Turn, change func()) {
 		queue.DeleteFunc(func(other *Turn) bool { return other == t })
 		t.queued = false
 	}
+	if t.released && (!t.running || t.excused) {
+		if next := l.lines.leave(t); next != nil {
+			l.enqueue(next)
+		}
+	}
 	l.grant()
 }
 
@@ -354,7 +368,12 @@ func (l *limiter) end(t *Turn, running <-chan struct{}) {
 	l.update(t, func() { t.running, t.overdue = running != nil, running != nil })
 	if running != nil {
 		go func() {
-			<-running
+			select {
+			case <-running:
+			case <-time.After(minHold):
+				l.update(t, func() { t.excused = true })
+				<-running
+			}
 			l.end(t, nil)
 		}()
 	}

@@ -53,7 +53,7 @@ func (k *sink) report(p Progress, text string) *model.Error {
 	if p.Phase == Deferred {
 		return dueIn(err, maxLaneSleep)
 	}
-	return dueIn(err, firstBackoff).With(postponedDetail, "true")
+	return postponedBy(err, firstBackoff)
 }
 
 // reportQueued returns the report on a call that has waited for its turn for the given time.

@@ -23,7 +23,7 @@ import (
 )
 
 // Config holds the dependencies of a node's sinks. Logger, ClockUnconfirmed, SigningTime, CountExpired,
-// CountPostponed, Redeliver, HasEnded, Workers, Ledger and CallBytes are optional.
+// CountPostponed, CountReceiverFailure, CountGivenUp, Redeliver, HasEnded, Workers, Ledger and CallBytes are optional.
 type Config struct {
 	Node       string
 	Logger     *slog.Logger
@@ -45,6 +45,10 @@ type Config struct {
 	CountExpired func(sink string)
 	// CountPostponed reports an attempt that was answered with NotYet, in place of Count.
 	CountPostponed func(sink string)
+	// CountReceiverFailure reports a failed attempt of a sink with many receivers, in place of Count.
+	CountReceiverFailure func(sink string)
+	// CountGivenUp reports a call that has ended because of its sink's "give_up_after".
+	CountGivenUp func(sink string, inDoubt bool)
 	// Redeliver asks the emitter of an event to send it again now, even if its lane is parked. It does nothing if the
 	// lane has certainly moved on, and reports that. A failure needs no report, because the request is repeated.
 	Redeliver func(ctx context.Context, event *recordv1.Row) (ended bool)
@@ -86,21 +90,22 @@ type view struct {
 // sink is one revision of a sink's definition, together with the connector that was opened for it.
 type sink struct {
 	definition
-	cfg      *Config
-	name     string
-	stored   *nodev1.Definition
-	lineage  *nodev1.MetaState // supplies the cluster's lineage for event ids; an older state will do
-	broken   error             // why this node has no connector
-	out      connectors.Connector
-	runner   functionRunner // out, if it is one
-	promise  connectors.Promise
-	receiver string // see receiverOf
-	warnings []string
-	nodes    int // number of nodes that share the limits
-	limiter  *limiter
-	throttle throttle
-	breaker  breaker
-	health   health
+	cfg       *Config
+	name      string
+	stored    *nodev1.Definition
+	lineage   *nodev1.MetaState // supplies the cluster's lineage for event ids; an older state will do
+	broken    error             // why this node has no connector
+	out       connectors.Connector
+	runner    functionRunner // out, if it is one
+	promise   connectors.Promise
+	receiver  string // see receiverOf
+	warnings  []string
+	nodes     int // number of nodes that share the limits
+	limiter   *limiter
+	throttle  throttle
+	breaker   breaker
+	health    health
+	receivers receiverFailures
 	// inUse tracks the calls that use this connector. It admits no new calls once the sink's definition has
 	// been replaced or removed.
 	inUse syncutil.Gate

@@ -23,10 +23,16 @@ func (c *pendingCall) withdraw() (_ Step, ends bool) {
 	return Step{}, false
 }
 
-// answerUnknown replaces a step that parks a call as unknown, if the call's saga can undo it without an answer. After a
-// restore, only an operator can tell whether the old cluster has completed that saga.
-func (c *Config) answerUnknown(step Step, call *sinkv1.Call, row *recordv1.Row) Step {
-	if step.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_EFFECT || !row.GetRequest().GetUndoAnyway() || call.GetRestored() != 0 {
+// answerUnknown replaces a step that parks a call as unknown, if its sink gives calls up, or if its saga can undo it
+// without an answer. After a restore, only an operator can tell whether the old cluster has completed that saga. The
+// sink may be nil.
+func (c *Config) answerUnknown(step Step, k *sink, call *sinkv1.Call, row *recordv1.Row) Step {
+	switch {
+	case step.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_EFFECT:
+		return step
+	case k.givesUp(row):
+		return k.endUnknown(draft{step.Ledger}, call, row)
+	case !row.GetRequest().GetUndoAnyway() || call.GetRestored() != 0:
 		return step
 	}
 	answer := c.answer(row, call, nil)

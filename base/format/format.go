@@ -12,6 +12,8 @@ const (
 	FullRequests uint32 = 12
 	// UnknownAnswers is the first format in which an app's request can have a handler for unknown outcomes.
 	UnknownAnswers uint32 = 12
+	// ManyReceivers is the first format in which a sink can have one receiver for each id, and give calls up.
+	ManyReceivers uint32 = 12
 	// GivenFields is the first format in which an app can mark the fields that a command in JSON must give.
 	GivenFields uint32 = 12
 	// KeySchemas is the first format in which an idempotency key is stored with a hash of its command's schema.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -35,6 +36,17 @@ func (d *Definition) AddSink(sink *appv1.Sink, answer AnswerFunc) {
 	d.SinkReplies[request] = protoreflect.FullName(sink.GetReply())
 	d.SinkDiscards[request] = commandjson.Discard{UnknownEnums: sink.GetAcceptUnknownEnums()}
 	d.onAnswer("sink", request, answer)
+	if answer != nil {
+		d.unknowns[request] = nil
+	}
+	if sink.GetHandlesUnknown() {
+		d.unknowns[request] = answer
+	}
+}
+
+// MissesUnknowns reports whether the kind handles answers of a sink, but not the unknown outcomes of the same requests.
+func (d *Definition) MissesUnknowns(sink string) bool {
+	return slices.ContainsFunc(d.sinks, func(s *appv1.Sink) bool { return s.GetName() == sink && s.GetAnswered() && !s.GetHandlesUnknown() })
 }
 
 // AddRequest records a request and the handler of its answers. That handler also gets unknown outcomes, unless the
@@ -52,14 +64,19 @@ func (d *Definition) AddRequest(r *appv1.Request, answer AnswerFunc) {
 	}
 }
 
-// AddUnknown adds the handler of the unknown outcomes of a request that [Definition.AddRequest] has declared to park.
+// AddUnknown adds the handler of the unknown outcomes of a request to a kind or a sink, which would otherwise park.
 func (d *Definition) AddUnknown(kind, command string, missing bool, unknown AnswerFunc) {
 	call := SinkRequest{kind, command}
 	if earlier, answered := d.unknowns[call]; missing || !answered || earlier != nil {
 		d.Wrong("the unknown outcomes of request %s need one handler, which is defined after OnAnswer", command)
 		return
 	}
-	FindRequest(d.Requests, kind, command).Unknown = appv1.Request_HANDLE
+	if r := FindRequest(d.Requests, kind, command); r != nil {
+		r.Unknown = appv1.Request_HANDLE
+	}
+	for _, s := range d.sinks {
+		s.HandlesUnknown = s.GetHandlesUnknown() || call == SinkRequest{s.GetName(), s.GetRequest()}
+	}
 	d.unknowns[call] = unknown
 }
 

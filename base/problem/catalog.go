@@ -60,6 +60,7 @@ const (
 	SagasHeld          = "sagas_held"
 	SinkNotReady       = "sink_not_ready"
 	SinkFailing        = "sink_failing"
+	ReceiversFailing   = "receivers_failing"
 	SinkPaused         = "sink_paused"
 	SourceFailing      = "source_failing"
 	SourceStopped      = "source_stopped"
@@ -161,6 +162,7 @@ var catalog = map[string]class{ //nolint:gochecknoglobals // a constant table
 	SagasHeld:          {critical, "sagas", "writsagasheld", private, "{n saga} of kind {kind} held after a restore"},
 	SinkNotReady:       {critical, "sinks", "writsinknotready", private, "The sink {sink} is not ready"},
 	SinkFailing:        {critical, "sinks", "writsinkfailing", private, "The sink {sink} is failing"},
+	ReceiversFailing:   {warning, "sinks", "writsinkfailing", private, "Receivers of sink {sink} are failing"},
 	SinkPaused:         {warning, "sinks", "writsinkpaused", public, "Sink {sink} is paused"},
 	SourceFailing:      {critical, "sources", "writsourcefailing", private, "The source {source} is not ready"},
 	SourceStopped:      {critical, "sources", "writsourcestopped", private, "The source {source} has stopped"},

@@ -261,7 +261,7 @@ type SinkAnswer struct {
 	Status   uint32            `json:"status,omitempty"`
 	Headers  map[string]string `json:"headers,omitempty"`
 	Body     Span              `json:"body"`
-	// Rejection and Unknown are set only in the answer of an entity.
+	// Rejection is set only in the answer of an entity, and with Unknown.
 	Rejection *Rejection `json:"rejection,omitempty"`
 	Unknown   bool       `json:"unknown,omitempty"`
 }

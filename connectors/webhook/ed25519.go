@@ -5,6 +5,8 @@ import (
 	"encoding/base64"
 	"errors"
 	"strings"
+
+	"writ/base/credential"
 )
 
 // These prefixes mark the keys and signatures of the asymmetric scheme of Standard Webhooks.
@@ -31,7 +33,7 @@ func standardKey(secret string) (k key, err error) {
 	secret = strings.TrimSpace(secret)
 	public := strings.HasPrefix(secret, publicPrefix)
 	if !public && !strings.HasPrefix(secret, privatePrefix) {
-		k.shared, err = Key(secret)
+		k.shared, err = credential.WebhookKey(secret)
 		return k, err
 	}
 	raw, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(secret[len(publicPrefix):], "="))

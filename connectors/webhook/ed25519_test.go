@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"writ/base/credential"
 	"writ/connectors/webhook"
 )
 
@@ -50,8 +51,8 @@ func TestAsymmetricSignatures(t *testing.T) {
 		"too late":                   {public, signature, body, time.Hour, false},
 		"after too many others":      {public, strings.Repeat("v1a,AAAA ", 4) + signature, body, 0, false},
 		"with a shared secret":       {map[string]string{"s": shared}, signature, body, 0, false},
-		"an HMAC by the public key":  {public, webhook.Sign(raw, "evt_1", "1700000000", []byte(body)), body, 0, false},
-		"an HMAC with no key at all": {public, webhook.Sign(nil, "evt_1", "1700000000", []byte(body)), body, 0, false},
+		"an HMAC by the public key":  {public, credential.WebhookSignature(raw, "evt_1", "1700000000", []byte(body)), body, 0, false},
+		"an HMAC with no key at all": {public, credential.WebhookSignature(nil, "evt_1", "1700000000", []byte(body)), body, 0, false},
 	} {
 		header := http.Header{"Webhook-Id": {"evt_1"}, "Webhook-Timestamp": {"1700000000"}, "Webhook-Signature": {tc.signatures}}
 		id, err := verifier(t, "", tc.secrets).Verify(header, []byte(tc.body), at.Add(tc.late))

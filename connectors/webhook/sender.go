@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"strconv"
 	"time"
+
+	"writ/base/credential"
 )
 
 // Sign returns the headers that [Verifier.Verify] accepts for a body, to imitate the sender in tests. The
@@ -30,7 +32,7 @@ func (v *Verifier) Sign(id string, body []byte, now time.Time) (http.Header, err
 		}
 		return h, nil
 	case k.public == nil:
-		h.Set("webhook-signature", Sign(k.shared, id, timestamp, body))
+		h.Set("webhook-signature", credential.WebhookSignature(k.shared, id, timestamp, body))
 	case k.private != nil:
 		h.Set("webhook-signature", v1a+base64.StdEncoding.EncodeToString(ed25519.Sign(k.private, signedContent(id, timestamp, body))))
 	default:

@@ -18,6 +18,7 @@ import (
 	"strings"
 	"time"
 
+	"writ/base/credential"
 	"writ/connectors"
 )
 
@@ -150,7 +151,7 @@ func standardProof(h http.Header, body []byte) proof {
 	id, timestamp := get("id"), get("timestamp")
 	return proof{
 		id, timestamp, "the headers webhook-id, webhook-timestamp and webhook-signature", strings.Fields(get("signature")),
-		func(key []byte) string { return Sign(key, id, timestamp, body) },
+		func(key []byte) string { return credential.WebhookSignature(key, id, timestamp, body) },
 	}
 }
 

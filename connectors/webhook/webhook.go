@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"writ/base/credential"
 	"writ/connectors"
 	"writ/connectors/internal/web"
 )
@@ -72,7 +73,7 @@ func (s *sender) keys() (keys [][]byte, err error) {
 		if err != nil {
 			return nil, err
 		}
-		key, err := Key(secret)
+		key, err := credential.WebhookKey(secret)
 		if err != nil {
 			return nil, fmt.Errorf("the secret %s: %w", name, err)
 		}
@@ -139,7 +140,7 @@ func sign(h http.Header, keys [][]byte, id string, body []byte, at time.Time) {
 	h.Set("Webhook-Timestamp", now)
 	var signatures []string
 	for _, key := range keys {
-		signatures = append(signatures, Sign(key, id, now, body))
+		signatures = append(signatures, credential.WebhookSignature(key, id, now, body))
 	}
 	if len(signatures) > 0 {
 		h.Set("Webhook-Signature", strings.Join(signatures, " "))

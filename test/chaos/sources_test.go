@@ -15,7 +15,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"writ/connectors/webhook"
+	"writ/base/credential"
 	sourcev1 "writ/proto/writ/source/v1"
 	"writ/test/servers"
 )
@@ -68,7 +68,7 @@ func TestProcessSourceWebhook(t *testing.T) {
 		t.Helper()
 		body, now := fmt.Sprintf(`{"type": %q, "to": "a", "data": {"amount_minor": %s, "currency": "EUR"}}`, typ, amount), fmt.Sprint(time.Now().Unix())
 		got := r.web("n1", "POST", "/in/in", body, http.Header{
-			"Webhook-Id": {id}, "Webhook-Timestamp": {now}, "Webhook-Signature": {webhook.Sign(key, id, now, []byte(body))},
+			"Webhook-Id": {id}, "Webhook-Timestamp": {now}, "Webhook-Signature": {credential.WebhookSignature(key, id, now, []byte(body))},
 		})
 		if !regexp.MustCompile(want).MatchString(got) {
 			t.Errorf("webhook %s %s: %s; want %s", id, body, got, want)

@@ -41,6 +41,7 @@ const (
 	longCallChecked    = "a long call is not listed"
 	largeMessagePassed = "a message of the largest size has arrived"
 	replyTooLarge      = "a reply is too large"
+	callGivenUp        = "a call is given up"
 	functionStopped    = "a function is stopped"
 	functionTakenOver  = "a function is taken over"
 	directCallPassedOn = "a direct attempt is passed on"
@@ -63,7 +64,7 @@ func rareEvents() []string {
 		callSettled, journalTrimmed, jobChecked, appRolledBack, deployRefused, explainedWaiting, lateWorkListed, recoveryLostEvents,
 		requestHeldBack, orphanReleased, directCallPassedOn, lateReplyTaken, ledgerMoved,
 		keyReused, snapshotInstalled, requestExpired, sagaCompleted, sagaUndone, sagaContinued, sagaRetried, childUndone, sagaKeyRefused, callLeftNoLane,
-		replicaReturned, replicaReplaced, longCallChecked, largeMessagePassed, replyTooLarge, functionStopped,
+		replicaReturned, replicaReplaced, longCallChecked, largeMessagePassed, replyTooLarge, functionStopped, callGivenUp,
 		timelineRemoved, oldTimelineRemoved,
 		"a timer is parked", "a read model is STUCK", "a read model is INCOMPLETE", "a command is unknown", "kills that lose writes",
 	}

@@ -20,6 +20,7 @@ func allFeatures(a *application) []feature {
 		newShipments(a.w), // deadlines of requests, and calls that cannot be repeated
 		newSagas(a.w),     // generated sagas, with requests to entities and to a sink
 		a.agents,          // long calls, large messages and stopped functions
+		a.notices,         // a sink with many receivers, which gives calls up
 		visits{},          // the removal of finished sagas, and raising the format
 		drafts{},          // refused deploys
 	}

@@ -182,6 +182,7 @@ func (a *application) workerApp(r release) worker.App {
 		}
 	}
 	a.agents.addTo(&app)
+	a.notices.addTo(&app)
 	return app
 }
 

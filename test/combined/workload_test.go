@@ -40,6 +40,7 @@ type application struct {
 	refs          []entity.Ref
 	processor     *processor
 	agents        *agents
+	notices       *notices
 	app           app
 	jobs          []*job
 	webhookFailed bool
@@ -64,6 +65,7 @@ func newApplication(w *world) *application {
 	}
 	a.processor = newProcessor(a)
 	a.agents = &agents{w: w}
+	a.notices = &notices{received: map[string]bool{}}
 	return a
 }
 

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"writ/base/credential"
 	"writ/base/model"
-	"writ/connectors/webhook"
 	"writ/test/servers"
 )
 
@@ -176,9 +176,9 @@ func TestWebhook(t *testing.T) {
 // The values are the example that the libraries of Standard Webhooks share.
 func TestWebhookSignature(t *testing.T) {
 	t.Parallel()
-	key, err := webhook.Key("MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw")
+	key, err := credential.WebhookKey("MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw")
 	must(t, err)
-	equal(t, "signature", webhook.Sign(key, "msg_p5jXN8AQM9LWM0D4loKWxJek", "1614265330", []byte(`{"test": 2432232314}`)), "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=")
+	equal(t, "signature", credential.WebhookSignature(key, "msg_p5jXN8AQM9LWM0D4loKWxJek", "1614265330", []byte(`{"test": 2432232314}`)), "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=")
 }
 
 func TestS3KeepsAnotherObject(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"writ/connectors/webhook"
+	"writ/base/credential"
 	"writ/test/servers"
 )
 
@@ -48,7 +48,7 @@ func (webhooks) settings() string { return `"webhook": {"secret": "secret:in", "
 
 func signed(id, body string) http.Header {
 	now := fmt.Sprint(time.Now().Unix())
-	return http.Header{"Webhook-Id": {id}, "Webhook-Timestamp": {now}, "Webhook-Signature": {webhook.Sign(signingKey, id, now, []byte(body))}}
+	return http.Header{"Webhook-Id": {id}, "Webhook-Timestamp": {now}, "Webhook-Signature": {credential.WebhookSignature(signingKey, id, now, []byte(body))}}
 }
 
 func (w webhooks) send(lose *ackLoss, events ...event) error {

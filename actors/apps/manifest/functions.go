@@ -11,6 +11,16 @@ import (
 // WorkerConnector is the name of the connector that calls sink functions.
 const WorkerConnector = "worker"
 
+// ReceiverByID is the value of that connector's setting "receivers" for a sink with one receiver for each id.
+const ReceiverByID = "by_id"
+
+// NeedsManyReceivers reports whether a declaration uses what only nodes that know such sinks can read.
+func NeedsManyReceivers(s *appv1.Sink) bool {
+	var settings struct{ Worker map[string]json.RawMessage }
+	_ = json.Unmarshal([]byte(s.GetSettings()), &settings) // the sink reports faulty settings
+	return s.GetHandlesUnknown() || settings.Worker["receivers"] != nil || settings.Worker["give_up_after"] != nil
+}
+
 // Function identifies a sink function, which handles the requests of one type from one kind to one sink.
 type Function struct{ Kind, Sink, Request string }
 

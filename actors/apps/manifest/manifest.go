@@ -132,6 +132,9 @@ func (a *App) check(kind *appv1.Kind) (errs []error) {
 	}
 	for _, s := range kind.GetSinks() {
 		s.Reply = cmp.Or(s.GetReply(), empty)
+		if s.GetHandlesUnknown() && !s.GetAnswered() {
+			errs = append(errs, fmt.Errorf("it handles the unknown outcomes of sink %.64q, so it must handle the other answers too", s.GetName()))
+		}
 	}
 	for _, r := range kind.GetRequests() {
 		r.Reply = cmp.Or(r.GetReply(), empty)

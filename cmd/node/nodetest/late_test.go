@@ -24,53 +24,53 @@ import (
 )
 
 // writ runs a subcommand against n1, and returns its output.
-func writ(t *testing.T, c *secured.Cluster, args ...string) string {
-	t.Helper()
+func writ(tb testing.TB, c *secured.Cluster, args ...string) string {
+	tb.Helper()
 	var out strings.Builder
-	if status := cli.Run(t.Context(), c.Credentials.Args(append(args, "--addr", c.Addresses("n1").GRPC)...), &out, &out); status != 0 && args[0] != "cluster" {
-		t.Fatalf("writ %v: %s", args, &out)
+	if status := cli.Run(tb.Context(), c.Credentials.Args(append(args, "--addr", c.Addresses("n1").GRPC)...), &out, &out); status != 0 && args[0] != "cluster" {
+		tb.Fatalf("writ %v: %s", args, &out)
 	}
 	return out.String()
 }
 
 // startForWorkers starts a cluster whose node n1 serves workers on port 7401 of the virtual network, and so on.
-func startForWorkers(t *testing.T, size int, changes ...func(*node.Config)) *secured.Cluster {
-	t.Helper()
-	return secured.Start(t, size, account.Kinds, append(changes, func(cfg *node.Config) {
+func startForWorkers(tb testing.TB, size int, changes ...func(*node.Config)) *secured.Cluster {
+	tb.Helper()
+	return secured.Start(tb, size, account.Kinds, append(changes, func(cfg *node.Config) {
 		cfg.Web.API = "on"
 		cfg.HTTP = "127.0.0.1:740" + cfg.ID[1:] // a worker must find it after a restart
 	})...)
 }
 
 // startApp starts a cluster, and one worker of an app.
-func startApp(t *testing.T, size int, app worker.App) *secured.Cluster {
-	t.Helper()
-	c := startForWorkers(t, size)
-	ctx, stop := context.WithCancel(t.Context())
+func startApp(tb testing.TB, size int, app worker.App) *secured.Cluster {
+	tb.Helper()
+	c := startForWorkers(tb, size)
+	ctx, stop := context.WithCancel(tb.Context())
 	config, stopped := c.Credentials.Worker(c.Addresses("n1").HTTP), make(chan error, 1)
 	config.Logger = slog.New(slog.DiscardHandler)
 	go func() { stopped <- worker.Run(ctx, config, app) }()
-	t.Cleanup(func() {
+	tb.Cleanup(func() {
 		stop()
 		if err := <-stopped; err != nil {
-			t.Error(err)
+			tb.Error(err)
 		}
 	})
-	deployApp(t, c, app)
+	deployApp(tb, c, app)
 	return c
 }
 
-func deployApp(t *testing.T, c *secured.Cluster, app worker.App) {
-	t.Helper()
-	file := filepath.Join(t.TempDir(), "manifest.json")
+func deployApp(tb testing.TB, c *secured.Cluster, app worker.App) {
+	tb.Helper()
+	file := filepath.Join(tb.TempDir(), "manifest.json")
 	manifest, err := app.Manifest()
 	if err == nil {
 		err = os.WriteFile(file, manifest, 0o600)
 	}
 	if err != nil {
-		t.Fatal(err)
+		tb.Fatal(err)
 	}
-	writ(t, c, "deploy", "--file", file, "--wait", "1m")
+	writ(tb, c, "deploy", "--file", file, "--wait", "1m")
 }
 
 const payer entity.Name[*v1.Sum] = "payer"

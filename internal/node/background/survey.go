@@ -20,7 +20,7 @@ const (
 	// lateAfter is how long an event, a timer or a sealing split may wait before that is a problem.
 	lateAfter = 10 * time.Second
 	// postponedTooLong replaces lateAfter for an event that a sink's receiver postpones. Such a wait is normal, but may
-	// also hide a receiver that is never ready.
+	// also hide a receiver that is never ready. One of many receivers is listed as such instead.
 	postponedTooLong = time.Hour
 	// maxSurveyedLanes limits the stopped lanes, and the waiting lanes, that a survey reads from one shard.
 	maxSurveyedLanes = 10_000
@@ -77,7 +77,7 @@ func (w *Watcher) runSurveys(ctx context.Context) {
 			case p.Runtime.CallInProgress(shard, e.Source, e.Destination):
 				return true
 			case p.Runtime.CallPostponed(shard, e.Source, e.Destination):
-				return now.Sub(time.Unix(0, e.AcceptedAt)) < postponedTooLong
+				return now.Sub(time.Unix(0, e.AcceptedAt)) < postponedTooLong || w.node.Sinks.HasManyReceivers(e.Destination.Kind)
 			default:
 				return !p.Runtime.LaneFailing(shard, e.Source, e.Destination) && oldest.justArrived(shard, e, now)
 			}

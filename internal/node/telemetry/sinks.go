@@ -10,6 +10,7 @@ import (
 type sinkMetrics struct {
 	node                        Sources
 	calls, expired, postponed   *prometheus.CounterVec
+	receiverFailures, givenUp   *prometheus.CounterVec
 	replays, duplicates         prometheus.Counter
 	open, ready, paused, parked *prometheus.Desc
 	waiting                     *prometheus.Desc
@@ -29,6 +30,12 @@ func newSinkMetrics() *sinkMetrics {
 		postponed: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "writ_sink_postponed_total", Help: "Attempts that a sink function answered with NotYet. They are not part of writ_sink_calls_total.",
 		}, []string{"sink"}),
+		receiverFailures: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "writ_sink_receiver_failures_total", Help: "Failed attempts of a sink with many receivers. They are not part of writ_sink_calls_total.",
+		}, []string{"sink"}),
+		givenUp: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "writ_sink_given_up_total", Help: "Calls that a sink with give_up_after has ended, by outcome: expired or unknown.",
+		}, []string{"sink", "outcome"}),
 		replays: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "writ_external_call_idempotent_replay_total", Help: "Sink calls that the receiver recognized as duplicates.",
 		}),
@@ -59,11 +66,27 @@ func (m *Metrics) CountExpiredCall(sink string) { m.sinks.expired.WithLabelValue
 // CountPostponedCall counts an attempt that was answered with NotYet.
 func (m *Metrics) CountPostponedCall(sink string) { m.sinks.postponed.WithLabelValues(sink).Inc() }
 
+// CountReceiverFailure counts a failed attempt of a sink with many receivers.
+func (m *Metrics) CountReceiverFailure(sink string) {
+	m.sinks.receiverFailures.WithLabelValues(sink).Inc()
+}
+
+// CountGivenUpCall counts a call that its sink has given up.
+func (m *Metrics) CountGivenUpCall(sink string, inDoubt bool) {
+	outcome := "expired"
+	if inDoubt {
+		outcome = "unknown"
+	}
+	m.sinks.givenUp.WithLabelValues(sink, outcome).Inc()
+}
+
 // Describe implements prometheus.Collector.
 func (m *sinkMetrics) Describe(out chan<- *prometheus.Desc) {
 	m.calls.Describe(out)
 	m.expired.Describe(out)
 	m.postponed.Describe(out)
+	m.receiverFailures.Describe(out)
+	m.givenUp.Describe(out)
 	for _, d := range []*prometheus.Desc{m.open, m.waiting, m.ready, m.paused, m.parked} {
 		out <- d
 	}
@@ -90,6 +113,9 @@ func (m *sinkMetrics) Collect(out chan<- prometheus.Metric) {
 		unknown, refused := m.node.Survey().ParkedLanes(name)
 		m.expired.WithLabelValues(name)
 		m.postponed.WithLabelValues(name)
+		m.receiverFailures.WithLabelValues(name)
+		m.givenUp.WithLabelValues(name, "expired")
+		m.givenUp.WithLabelValues(name, "unknown")
 		gauge(m.open, float64(s.Calls), name)
 		gauge(m.waiting, float64(m.node.Survey().Waiting[name]), name)
 		gauge(m.ready, boolToFloat(len(s.GetProblems()) == 0 && s.Failure == ""), name)
@@ -102,4 +128,6 @@ func (m *sinkMetrics) Collect(out chan<- prometheus.Metric) {
 	}
 	m.calls.Collect(out)
 	m.postponed.Collect(out)
+	m.receiverFailures.Collect(out)
+	m.givenUp.Collect(out)
 }

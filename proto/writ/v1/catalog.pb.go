@@ -377,8 +377,8 @@ type ListResponse struct {
 	Entities []*Entity              `protobuf:"bytes,1,rep,name=entities,proto3" json:"entities,omitempty"`
 	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	// With STALE: the longest time since any of the answering replicas heard from
-	// its leader.
+	// With STALE: the longest time since any of the answering replicas had
+	// applied all that its leader had announced.
 	Age *durationpb.Duration `protobuf:"bytes,3,opt,name=age,proto3" json:"age,omitempty"`
 	// With partial: how many entities the index lacks.
 	Unindexed     uint64 `protobuf:"varint,4,opt,name=unindexed,proto3" json:"unindexed,omitempty"`

@@ -55,6 +55,7 @@ from ._steps import (
 )
 from ._sync import Client
 from ._tls import TlsFiles
+from ._webhooks import sign_webhook
 from ._worker import Worker
 
 # protoc writes gRPC stubs into another directory named writ, which this package would otherwise hide.
@@ -125,6 +126,7 @@ __all__ = [
     "marshal",
     "replace",
     "send_http",
+    "sign_webhook",
     "skip_revalidation",
     "sleep",
     "unmarshal",

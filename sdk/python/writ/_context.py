@@ -487,16 +487,16 @@ class Answer[C, R]:
 
         @property
         def unknown(self):
-            raise AttributeError("an answer is never unknown: move this branch to a handler @requester.on_unknown")
+            raise AttributeError("an answer is never unknown: move this branch to a handler declared with on_unknown")
 
 
 @dataclass(frozen=True)
 class UnknownAnswer[C]:
-    """Says that an entity has deferred its reply to a request, and has not completed it. It may have had an effect."""
+    """Says that a request may have had an effect: an entity has not completed its reply, or a sink has given up."""
 
     request: C
     reason: str
-    """REPLY_TIMEOUT or REPLY_ABANDONED."""
+    """REPLY_TIMEOUT, REPLY_ABANDONED or GIVEN_UP."""
     message: str
     """An explanation for people."""
 

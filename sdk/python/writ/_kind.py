@@ -348,6 +348,16 @@ class Kind[S]:
 
         self._handle("answer", f"{to.kind} {self._use(to.message)}", handler, run)
 
+    def _on_unknown[C, R](
+        self, to: ForeignCommand[C, R], handler: Callable[[Context, S, UnknownAnswer[C]], object]
+    ) -> None:
+        def run(c: Context, state: S, data: bytes) -> None:
+            why = rejection_of(c._step["answer"]["rejection"])
+            answer = UnknownAnswer(received(to.message, data), why.reason, why.message)
+            check_returned(handler(c, state, answer), state, to.message.__name__)
+
+        self._handle("unknown", f"{to.kind} {self._use(to.message)}", handler, run)
+
     def _handle(self, role: str, name: str, handler: object, run: Run[S]) -> str:
         lazy = inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
         if inspect.isfunction(handler) and handler.__code__.co_flags & lazy:
@@ -631,14 +641,7 @@ class Requester[S, C, R]:
 
         That can happen only if the command defers its reply. Without this handler, such an answer parks.
         """
-        kind, to = self._kind, self._to
-
-        def run(c: Context, state: S, data: bytes) -> None:
-            why = rejection_of(c._step["answer"]["rejection"])
-            answer = UnknownAnswer(received(to.message, data), why.reason, why.message)
-            check_returned(handler(c, state, answer), state, to.message.__name__)
-
-        kind._handle("unknown", f"{to.kind} {kind._use(to.message)}", handler, run)
+        self._kind._on_unknown(self._to, handler)
         self._entry()["unknown"] = "HANDLE"
 
     def _entry(self) -> dict[str, object]:
@@ -711,6 +714,14 @@ class Sink[S, C, R](Callee[C, R]):
         """Declares the handler that gets one answer for each request. Without it, a declined request parks."""
         self.kind._on_answer(self._destination(), handler)
         self._entry["answered"] = True
+
+    def on_unknown(self, handler: Callable[[Context, S, UnknownAnswer[C]], object]) -> None:
+        """Declares the handler that runs in place of on_answer's if the sink gives up a call that is in doubt.
+
+        With the setting `give_up_after`, a kind that has on_answer needs this handler too.
+        """
+        self.kind._on_unknown(self._destination(), handler)
+        self._entry["handles_unknown"] = True
 
     def _destination(self) -> ForeignCommand[C, R]:
         return ForeignCommand(self.name, self.request, self.reply, self.kind._package)

@@ -27,4 +27,5 @@ export type { AnyRequest, ForeignCommand, Join, Next, Recovery, Request, Request
 export { World } from "./testing.js";
 export type { TlsFiles } from "./tls.js";
 export type { StandardSchema } from "./standardschema.js";
+export { signWebhook } from "./webhooks.js";
 export type { Worker, WorkerOptions } from "./worker.js";

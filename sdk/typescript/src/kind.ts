@@ -97,10 +97,10 @@ export interface Answer<Q, R> extends Required<Omit<RawAnswer, "reply" | "declin
   rejection?: Rejection;
 }
 
-/** A request to an entity that has deferred its reply, and has not completed it. The request may have had an effect. */
+/** A request that may have had an effect: an entity has not completed its deferred reply, or a sink has given up. */
 export interface UnknownAnswer<C> {
   request: C;
-  /** REPLY_TIMEOUT or REPLY_ABANDONED. */
+  /** REPLY_TIMEOUT, REPLY_ABANDONED or GIVEN_UP. */
   reason: string;
   /** An explanation for people. */
   message: string;
@@ -124,7 +124,7 @@ const settingsText = (settings?: object) => (settings ? JSON.stringify(settings)
 
 /** Keeps a program without types from taking a missing property for a known outcome. */
 function refuseUnknown(): never {
-  throw new TypeError("an answer has no property unknown: move that branch into the requester's onUnknown handler");
+  throw new TypeError("an answer has no property unknown: move that branch into the onUnknown handler of the requester or the sink");
 }
 
 /** Gives an app's default settings to its sinks. */
@@ -236,6 +236,13 @@ export class Definition {
       const ofEntity = rejection && { rejection: rejectionOf(rejection) };
       const answer = { request: received(request, data), reply: received(replyType, reply?.data ?? EMPTY), declined, expired, settled, id, status, headers, body, ...ofEntity };
       return Object.defineProperty(answer, "unknown", { get: refuseUnknown }) as Answer<Q, R>;
+    });
+  }
+
+  onUnknown<S, Q extends object>(from: string, request: Message<Q>, handler: Handler<S, UnknownAnswer<Q>>): void {
+    this.handle(`unknown answer ${from} ${request.name}`, handler, (data, c) => {
+      const { reason, message } = rejectionOf(c.turn.step.answer?.rejection);
+      return { request: received(request, data), reason, message };
     });
   }
 
@@ -521,11 +528,7 @@ export class Requester<S, C extends object, R extends object, K = never> {
 
   /** Declares the handler that gets a request whose outcome is unknown, in place of an answer. Without it, such a request parks. */
   onUnknown(handler: Handler<S, UnknownAnswer<C>>): void {
-    const { kind, message: command } = this.to;
-    this.definition.handle(`unknown answer ${kind} ${command.name}`, handler, (data, c) => {
-      const { reason, message } = rejectionOf(c.turn.step.answer?.rejection);
-      return { request: received(command, data), reason, message };
-    });
+    this.definition.onUnknown(this.to.kind, this.to.message, handler);
   }
 }
 
@@ -570,5 +573,14 @@ export class Sink<S, Q extends object, R extends object> {
   onAnswer(handler: Handler<S, Answer<Q, R>>): void {
     this.definition.onAnswer(this.name, this.request, this.reply, handler);
     this.entry.answered = true;
+  }
+
+  /**
+   * Declares the handler that runs in place of onAnswer's if the sink gives up a call that is in doubt. With the setting
+   * give_up_after, a kind that has onAnswer needs this handler too.
+   */
+  onUnknown(handler: Handler<S, UnknownAnswer<Q>>): void {
+    this.definition.onUnknown(this.name, this.request, handler);
+    this.entry.handles_unknown = true;
   }
 }

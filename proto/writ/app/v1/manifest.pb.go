@@ -1166,8 +1166,10 @@ type Sink struct {
 	Answered bool `protobuf:"varint,5,opt,name=answered,proto3" json:"answered,omitempty"`
 	// An enum name that the reply does not declare reads as the zero value, instead of parking the answer.
 	AcceptUnknownEnums bool `protobuf:"varint,6,opt,name=accept_unknown_enums,json=acceptUnknownEnums,proto3" json:"accept_unknown_enums,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// A handler of its own gets the calls that the sink has given up in doubt. It needs answered, and format 12.
+	HandlesUnknown bool `protobuf:"varint,7,opt,name=handles_unknown,json=handlesUnknown,proto3" json:"handles_unknown,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Sink) Reset() {
@@ -1238,6 +1240,13 @@ func (x *Sink) GetAnswered() bool {
 func (x *Sink) GetAcceptUnknownEnums() bool {
 	if x != nil {
 		return x.AcceptUnknownEnums
+	}
+	return false
+}
+
+func (x *Sink) GetHandlesUnknown() bool {
+	if x != nil {
+		return x.HandlesUnknown
 	}
 	return false
 }
@@ -1352,14 +1361,15 @@ const file_writ_app_v1_manifest_proto_rawDesc = "" +
 	"\aCatchUp\x12\b\n" +
 	"\x04ONCE\x10\x00\x12\b\n" +
 	"\x04SKIP\x10\x01\x12\a\n" +
-	"\x03ALL\x10\x02\"\xb4\x01\n" +
+	"\x03ALL\x10\x02\"\xdd\x01\n" +
 	"\x04Sink\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bsettings\x18\x02 \x01(\tR\bsettings\x12\x18\n" +
 	"\arequest\x18\x03 \x01(\tR\arequest\x12\x14\n" +
 	"\x05reply\x18\x04 \x01(\tR\x05reply\x12\x1a\n" +
 	"\banswered\x18\x05 \x01(\bR\banswered\x120\n" +
-	"\x14accept_unknown_enums\x18\x06 \x01(\bR\x12acceptUnknownEnumsB\x1eZ\x1cwrit/proto/writ/app/v1;appv1b\x06proto3"
+	"\x14accept_unknown_enums\x18\x06 \x01(\bR\x12acceptUnknownEnums\x12'\n" +
+	"\x0fhandles_unknown\x18\a \x01(\bR\x0ehandlesUnknownB\x1eZ\x1cwrit/proto/writ/app/v1;appv1b\x06proto3"
 
 var (
 	file_writ_app_v1_manifest_proto_rawDescOnce sync.Once

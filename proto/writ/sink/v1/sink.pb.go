@@ -181,15 +181,15 @@ type Answer struct {
 	IdempotencyKey string `protobuf:"bytes,11,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
 	// The request's deadline has passed, and no attempt has had an effect. taken is false.
 	Expired bool `protobuf:"varint,12,opt,name=expired,proto3" json:"expired,omitempty"`
-	// The remaining fields are set only if an entity answers a request. The message that body holds in the protobuf
-	// encoding.
+	// The remaining fields are set only if an entity answers a request, or the outcome is unknown. The message that body
+	// holds in the protobuf encoding.
 	ReplyType string `protobuf:"bytes,13,opt,name=reply_type,json=replyType,proto3" json:"reply_type,omitempty"`
 	// The rejection, if taken is false. The answer to an expired request has its last error in message.
 	Code    uint32            `protobuf:"varint,14,opt,name=code,proto3" json:"code,omitempty"`
 	Reason  string            `protobuf:"bytes,15,opt,name=reason,proto3" json:"reason,omitempty"`
 	Message string            `protobuf:"bytes,16,opt,name=message,proto3" json:"message,omitempty"`
 	Details map[string]string `protobuf:"bytes,17,rep,name=details,proto3" json:"details,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The command has begun, and its outcome is not known. taken is false.
+	// The command or the call has begun, and its outcome is not known. taken is false.
 	Unknown bool `protobuf:"varint,18,opt,name=unknown,proto3" json:"unknown,omitempty"`
 	// If not 0, the command was not executed, and is sent again after this many nanoseconds. No handler sees such
 	// an answer.
@@ -572,7 +572,9 @@ type Call struct {
 	// later attempts repeat even if the event's fields are renamed or removed.
 	Body []byte `protobuf:"bytes,30,opt,name=body,proto3" json:"body,omitempty"`
 	// An operator has stated that the call had no effect, and so had it repeated.
-	Repeated      bool `protobuf:"varint,40,opt,name=repeated,proto3" json:"repeated,omitempty"`
+	Repeated bool `protobuf:"varint,40,opt,name=repeated,proto3" json:"repeated,omitempty"`
+	// The first attempt of a call that its sink can give up, in Unix nanoseconds. Unlike first_at, it never moves.
+	BeganAt       int64 `protobuf:"varint,41,opt,name=began_at,json=beganAt,proto3" json:"began_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -810,6 +812,13 @@ func (x *Call) GetRepeated() bool {
 	return false
 }
 
+func (x *Call) GetBeganAt() int64 {
+	if x != nil {
+		return x.BeganAt
+	}
+	return 0
+}
+
 var File_writ_sink_v1_sink_proto protoreflect.FileDescriptor
 
 const file_writ_sink_v1_sink_proto_rawDesc = "" +
@@ -863,7 +872,7 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\x05taken\x18\x01 \x01(\x04R\x05taken\x12\x1a\n" +
 	"\bdeclined\x18\x02 \x01(\x04R\bdeclined\x12\x1c\n" +
 	"\tdiscarded\x18\x03 \x01(\x04R\tdiscarded\x12\x18\n" +
-	"\askipped\x18\x04 \x01(\x04R\askipped\"\xcc\a\n" +
+	"\askipped\x18\x04 \x01(\x04R\askipped\"\xe7\a\n" +
 	"\x04Call\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.writ.sink.v1.Call.StateR\x05state\x12\x1f\n" +
 	"\vsource_kind\x18\x02 \x01(\tR\n" +
@@ -897,7 +906,8 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\vneeds_reply\x18\x1b \x01(\bR\n" +
 	"needsReply\x12\x12\n" +
 	"\x04body\x18\x1e \x01(\fR\x04body\x12\x1a\n" +
-	"\brepeated\x18( \x01(\bR\brepeated\"Z\n" +
+	"\brepeated\x18( \x01(\bR\brepeated\x12\x19\n" +
+	"\bbegan_at\x18) \x01(\x03R\abeganAt\"Z\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04OPEN\x10\x01\x12\t\n" +

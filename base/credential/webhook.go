@@ -1,4 +1,4 @@
-package webhook
+package credential
 
 import (
 	"crypto/hmac"
@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-// Key returns the signing key in a Standard Webhooks secret, which is base64, usually with the prefix
+// WebhookKey returns the signing key in a Standard Webhooks secret, which is base64, usually with the prefix
 // "whsec_".
-func Key(secret string) ([]byte, error) {
+func WebhookKey(secret string) ([]byte, error) {
 	text := strings.TrimPrefix(strings.TrimSpace(secret), "whsec_")
 	key, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(text, "="))
 	if err != nil || len(key) < 16 {
@@ -19,9 +19,9 @@ func Key(secret string) ([]byte, error) {
 	return key, nil
 }
 
-// Sign returns one signature for the header webhook-signature, in the form "v1,…". Pass the values of the
+// WebhookSignature returns one signature for the header webhook-signature, in the form "v1,…". Pass the values of the
 // headers webhook-id and webhook-timestamp as id and timestamp.
-func Sign(key []byte, id, timestamp string, body []byte) string {
+func WebhookSignature(key []byte, id, timestamp string, body []byte) string {
 	mac := hmac.New(sha256.New, key)
 	mac.Write([]byte(id + "." + timestamp + "."))
 	mac.Write(body)
