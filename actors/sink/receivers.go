@@ -101,7 +101,7 @@ func (c *pendingCall) awaitReceiver(now int64) error {
 	failing := 0
 	for _, call := range c.draft.Pending {
 		hasFailed := call.GetNotBefore() != 0 && !call.GetPostponed() && !isUnanswered(call)
-		if hasFailed && call.GetLastAt() > answered && call.GetRevision() == k.stored.GetRevision() && !sameEmitter(call, c.call) {
+		if hasFailed && call.GetLastAt() > answered && call.GetRevision() == k.stored.GetRevision() {
 			failing++
 			if call.GetLastAt() >= latest.GetLastAt() {
 				latest = call

@@ -2,6 +2,7 @@ package nodetest_test
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -80,7 +81,7 @@ func startNotifiers(tb testing.TB, app worker.App) *notifiers {
 
 func (n *notifiers) notify(emitter, receiver string) {
 	n.tb.Helper()
-	if _, err := n.Client().Submit(n.tb.Context(), string(notifier), emitter, "", &v1.Told{Text: receiver}, client.SubmitOptions{}); err != nil {
+	if _, err := n.Client().Submit(n.tb.Context(), string(notifier), emitter, rand.Text(), &v1.Told{Text: receiver}, client.SubmitOptions{}); err != nil {
 		n.tb.Error(err)
 	}
 }
@@ -98,7 +99,7 @@ func (n *notifiers) wantProblems(codes ...string) {
 	status := writ(n.tb, n.Cluster, "cluster", "status", "--json")
 	for _, code := range problem.Codes() {
 		if want := slices.Contains(codes, code); strings.Contains(status, `"`+code+`"`) != want {
-			n.tb.Errorf("%s must be listed: %t, but the status is %s", code, want, status)
+			n.tb.Errorf("%s must be listed: %t\n%s", code, want, writ(n.tb, n.Cluster, "cluster", "status"))
 		}
 	}
 }
