@@ -13,6 +13,9 @@ const (
 	// The delay between attempts for one event doubles from firstBackoff to maxBackoff.
 	firstBackoff = 20 * time.Millisecond
 	maxBackoff   = 5 * time.Minute
+	// firstReceiverBackoff replaces firstBackoff in a sink with many receivers. It has no breaker, so the quick retries
+	// of hundreds that fail would slow down the others.
+	firstReceiverBackoff = time.Second
 	// maxRetryAfter limits the delay that a receiver can ask for, in case its header is wrong.
 	maxRetryAfter = time.Hour
 	// maxLaneSleep is the longest that a lane sleeps at a time. A longer retry delay is split into several
@@ -34,7 +37,11 @@ const (
 // far. If it is safe to repeat a call only within p.KeyWindow (see p.OpenMark), the delay is capped so that
 // several attempts fit into that time.
 func backoff(attempts uint32, p connectors.Promise) time.Duration {
-	d := syncutil.Backoff(int(attempts), firstBackoff, maxBackoff)
+	first := firstBackoff
+	if p.ReceiverByID {
+		first = firstReceiverBackoff
+	}
+	d := syncutil.Backoff(int(attempts), first, maxBackoff)
 	if p.OpenMark && p.KeyWindow > 0 {
 		d = min(d, p.KeyWindow/8)
 	}
