@@ -37,7 +37,7 @@ def fill(c: writ.Context, s: Count, cmd: Count) -> Count:
     return s
 
 
-@shops.command
+@shops.command_with(returns_view=True)
 def look_up(c: writ.Context, s: Count, cmd: Lookup) -> Count:
     return Count(len(stock.get_many(c, cmd.keys) if cmd.together else [k for k in cmd.keys if stock.get(c, k)]))
 
