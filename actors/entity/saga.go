@@ -199,6 +199,17 @@ func (s Saga[S, C, R]) Command(c *Context) C {
 	return storedCommand[C](c, in.Input.Command)
 }
 
+// Running reports whether the entity has a saga of this command and label that has begun, and is neither finished nor
+// being undone. If so, [Step.Signal] and [Saga.Cancel] do not reject the command with [SagaNotRunning]. The result does
+// not reflect the calling handler's own signals. A query cannot call it.
+func (s Saga[S, C, R]) Running(c *Context, label string) bool {
+	running, err := c.run().IsSagaRunning(s.def.command, label)
+	if err != nil {
+		c.fail(err)
+	}
+	return running
+}
+
 // Cancel undoes the entity's open sagas of this command that have the given [Next.Label], which is usually "". If
 // there is none to undo, the command being handled is rejected with [SagaNotRunning] or [SagaIrreversible], while an
 // event is applied as usual. A saga still completes if an irreversible request is under way and takes effect.

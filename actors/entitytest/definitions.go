@@ -96,6 +96,11 @@ func (s simulated) overriding(declaration string) []byte {
 func (o *external) publish(registry *entity.Registry) {
 	state := proto.CloneOf(o.state.Load())
 	state.Sinks = map[string]*nodev1.Definition{}
+	if o.functions.enabled() {
+		for name := range registry.Sinks() {
+			o.sinks[name] = cmp.Or(o.sinks[name], `{"tenants": ["*"]}`)
+		}
+	}
 	recorded := o.functions.enabled() || o.injector.isArmed() || hasSagas(registry)
 	for name, text := range o.sinks {
 		complete := []byte(definitions.Declarations(registry.Sinks()).Complete(name, text))

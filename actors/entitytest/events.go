@@ -27,8 +27,11 @@ func Emitted[E proto.Message](w *World) (events []Event[E]) {
 	w.t.Helper()
 	w.scheduler.between(func() {})
 	for _, event := range w.runLog.emitted() {
-		message, err := (&anypb.Any{TypeUrl: event.GetEvent().GetType(), Value: event.GetEvent().GetData()}).UnmarshalNew()
-		w.must(err)
+		packed := &anypb.Any{TypeUrl: event.GetEvent().GetType(), Value: event.GetEvent().GetData()}
+		message, err := packed.UnmarshalNew()
+		if err != nil { // its type is not linked into the program
+			message = packed
+		}
 		if e, ok := message.(E); ok {
 			lane := laneOf(event)
 			events = append(events, Event[E]{lane.Source, lane.Destination, e})

@@ -18,6 +18,7 @@ import (
 	"writ/base/commandjson"
 	"writ/connectors"
 	"writ/persistence"
+	recordv1 "writ/proto/writ/record/v1"
 )
 
 // RunFunctions defines all declared sinks, and passes their requests to real sink functions. Give the functions a fake
@@ -28,13 +29,28 @@ import (
 // test fails if the replies differ, which exposes a function that does not pass its key on. A sink with
 // "unknown": "park" gets no repetitions: the world settles its unknown calls with their true outcome.
 func (w *World) RunFunctions(functions ...worker.SinkFunction) {
-	registry := w.node.Load().registry
-	for name := range registry.Sinks() {
-		w.external.sinks[name] = cmp.Or(w.external.sinks[name], `{"tenants": ["*"]}`)
-	}
 	w.external.functions.add(functions)
-	w.external.publish(registry)
+	w.external.publish(w.node.Load().registry)
 	w.retrySinks()
+}
+
+// withhold implements sink.Config.Withhold. A request that is held or has no receiver must get no attempt, because a
+// crash would leave that in doubt.
+func (o *external) withhold(row *recordv1.Row) error {
+	f, lane, request := o.functions, laneOf(row), row.GetEvent().GetType()
+	if !f.enabled() || o.injector.planned(refused, lane, row.GetSequence()) != nil {
+		return nil
+	}
+	name := lane.Destination.Kind
+	_, served := o.receivers.Load(name)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	_, found := f.specs[manifest.Function{Kind: lane.Source.Kind, Sink: name, Request: request}]
+	if f.held[name] == 0 && (found || served) {
+		return nil
+	}
+	f.stalledBy[lane] = unserved
+	return fmt.Errorf("the test holds the sink, or has no receiver for %s", request)
 }
 
 // retrySinks repeats the calls that wait.
@@ -136,16 +152,12 @@ func (f *functions) takeStalled() (lanes []persistence.LaneName) {
 // send makes one attempt at a call. The receiver, which takes precedence over a function, and the settings may be nil.
 func (f *functions) send(ctx context.Context, e *connectors.Event, receiver *Receiver, settings *workerSettings) connectors.Result {
 	f.mu.Lock()
-	spec, found := f.specs[manifest.Function{Kind: e.SourceKind, Sink: e.Sink, Request: e.Type}]
+	spec := f.specs[manifest.Function{Kind: e.SourceKind, Sink: e.Sink, Request: e.Type}]
 	result, known := f.results[e.ID]
-	held := f.held[e.Sink] > 0
 	f.mu.Unlock()
 
 	why, repeatable := notStalled, !spec.Simulated && settings != nil && settings.KeyWindow > 0
 	switch {
-	case held || !found && receiver == nil:
-		result, why = connectors.Trouble.Because("the test holds the sink, or has no receiver for %s", e.Type), unserved
-		result.NotYet, result.LaneOnly, result.RetryAfter = true, true, time.Hour
 	case receiver != nil:
 		result = receiver.receive(e)
 	case !known:

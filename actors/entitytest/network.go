@@ -29,6 +29,7 @@ type network struct {
 	world    *World
 	server   *grpc.Server
 	entities *gateway.EntityService
+	catalog  *gateway.CatalogService
 	listener atomic.Pointer[bufconn.Listener]
 
 	mu sync.Mutex
@@ -57,11 +58,12 @@ func (n *network) serve() error {
 	// virtual clock by days.
 	server := grpc.NewServer(grpc.MaxRecvMsgSize(limits.Message), grpc.MaxSendMsgSize(limits.Message))
 	writv1.RegisterEntityServiceServer(server, entities)
-	writv1.RegisterCatalogServiceServer(server, gateway.NewCatalogService(entities, n.world.newCatalog(n.world.node.Load())))
+	catalog := gateway.NewCatalogService(entities, n.world.newCatalog(n.world.node.Load()))
+	writv1.RegisterCatalogServiceServer(server, catalog)
 	listener := bufconn.Listen(32 << 10)
 	n.listener.Store(listener)
 	n.close()
-	n.server, n.entities = server, entities
+	n.server, n.entities, n.catalog = server, entities, catalog
 	go func() { _ = server.Serve(listener) }() // Serve returns when close stops the server
 	return nil
 }

@@ -44,6 +44,7 @@ func (w *World) start() error {
 	n := node{registry: registry, journal: journal.New(registry), sinks: sink.NewSet(sink.Config{
 		Node: nodeName, Registry: registry, Connectors: map[string]connectors.Open{"receiver": w.external.open},
 		State: w.external.state.Load, Clock: time.Now, Count: func(string, connectors.Outcome, bool) {},
+		Withhold: w.external.withhold,
 	})}
 	shards := sharding.Unsplit(1)
 	n.runtime, err = actors.New(actors.Config{

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"writ/actors/entity"
 )
@@ -23,7 +24,7 @@ const defaultShuffles = 20
 // world's node, so variables that it creates do not survive a crash.
 func Run(t *testing.T, kinds func() []entity.Definer, test func(*testing.T, *World)) {
 	t.Helper()
-	run(t, 0, kinds, test)
+	Driver{}.run(t, 0, kinds, test)
 }
 
 // Explore runs a test many times, each in a new world. The first run has no crashes or delays, as with [Run].
@@ -81,16 +82,17 @@ func setting(t *testing.T, name string) (value uint64, set bool) {
 func runSeed(t *testing.T, seed uint64, kinds func() []entity.Definer, test func(*testing.T, *World)) (boundaries uint64) {
 	t.Helper()
 	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(t.Name()), "/", "$/^") + "$"
-	return run(t, seed, kinds, func(t *testing.T, w *World) {
+	return Driver{}.run(t, seed, kinds, func(t *testing.T, w *World) {
 		t.Helper()
 		w.runLog.epilogue = fmt.Sprintf("repeat this run: ENTITYTEST_SEED=%d go test -run '%s'", seed, strings.ReplaceAll(pattern, "'", "."))
 		test(t, w)
 	})
 }
 
-func run(t *testing.T, seed uint64, kinds func() []entity.Definer, test func(*testing.T, *World)) (boundaries uint64) {
+func (d Driver) run(t *testing.T, seed uint64, kinds func() []entity.Definer, test func(*testing.T, *World)) (boundaries uint64) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) { // ends the test if the run fails
+		time.Sleep(time.Until(d.Start))
 		w := newWorld(t, seed, kinds)
 		test(t, w)
 		if !t.Failed() {

@@ -1,6 +1,7 @@
 package entitytest
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"os"
@@ -18,8 +19,8 @@ import (
 )
 
 const (
-	// maxFailures limits the failures in one run, because a saga that tries again makes a new request after each.
-	maxFailures = 3
+	// defaultMaxFailures limits the failures in one run, because a saga that tries again makes a new request after each.
+	defaultMaxFailures = 3
 	// sagaPatience is how long FinishSagas waits after the last deadline. It exceeds the longest pause of a sink.
 	sagaPatience = 2 * time.Hour
 )
@@ -49,15 +50,23 @@ type ExploreOptions struct {
 	// MustFinish fails the test if no run has finished a saga that begin has started. A check that a saga is either
 	// complete or undone proves little if it is always undone.
 	MustFinish bool
+	// MaxFailures limits the failed requests in one run. The default is 3. With 1, a saga that retries needs far fewer runs.
+	MaxFailures int
 }
 
 // ExploreFailuresWith is [ExploreFailures] with options.
 func ExploreFailuresWith(t *testing.T, kinds func() []entity.Definer, begin, check func(*testing.T, *World), options ExploreOptions) {
 	t.Helper()
+	Driver{}.ExploreFailures(t, kinds, begin, check, options)
+}
+
+// ExploreFailures is like [ExploreFailuresWith].
+func (d Driver) ExploreFailures(t *testing.T, kinds func() []entity.Definer, begin, check func(*testing.T, *World), options ExploreOptions) {
+	t.Helper()
 	covered := &coverage{sagas: map[string]*sagaCoverage{}, open: map[timerName]*recordv1.Saga{}}
 	warned := &warnings{}
 	runWith := func(plan []failure, crashAt uint64) (made *injector, boundaries uint64) {
-		boundaries = run(t, crashAt, kinds, func(t *testing.T, w *World) {
+		boundaries = d.run(t, crashAt, kinds, func(t *testing.T, w *World) {
 			t.Helper()
 			made, w.runLog.epilogue = w.injector, describePlan(plan, crashAt)
 			w.runLog.warnings = warned
@@ -84,13 +93,16 @@ func ExploreFailuresWith(t *testing.T, kinds func() []entity.Definer, begin, che
 			t.Fatalf("%s. But that request was not made again: use the same ids and a new fake of each external system in every run", describePlan(plan, 0))
 		}
 		fresh := plan == nil || slices.ContainsFunc(made.requests, func(r *request) bool { return !seen[r.id] })
-		if len(plan) < maxFailures {
+		if len(plan) < cmp.Or(options.MaxFailures, defaultMaxFailures) {
 			for _, f := range furtherFailures(plan, made.requests, seen, fresh) {
 				plans = append(plans, append(slices.Clip(plan), f))
 			}
 		}
 		for _, r := range made.requests {
 			seen[r.id] = true
+		}
+		if d.Progress != nil {
+			d.Progress(len(plans) - 1)
 		}
 		for at := max(made.lastHit, made.spared) + 1; at <= boundaries && fresh; at++ {
 			runWith(plan, at)

@@ -13,6 +13,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/sink"
+	"writ/actors/worker"
 	"writ/base/model"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -230,12 +231,21 @@ func (w *World) Outage(d time.Duration) {
 // the states, timers and pending events that the old ones left.
 func (w *World) Deploy(kinds func() []entity.Definer) {
 	w.t.Helper()
+	w.deploy(kinds, nil)
+}
+
+// deploy replaces the kinds, and the given sink functions with them.
+func (w *World) deploy(kinds func() []entity.Definer, functions []worker.SinkFunction) {
+	w.t.Helper()
 	registry, err := idleReaders().NewRegistry(kinds()...)
 	w.must(err)
 	w.do(func() error {
 		w.runLog.note("DEPLOY")
 		w.stop(nil)
 		w.kinds = kinds
+		if functions != nil {
+			w.external.functions.add(functions)
+		}
 		w.external.publish(registry)
 		return w.start()
 	})

@@ -23,7 +23,8 @@ import (
 )
 
 // Config holds the dependencies of a node's sinks. Logger, ClockUnconfirmed, SigningTime, CountExpired,
-// CountPostponed, CountReceiverFailure, CountGivenUp, Redeliver, HasEnded, Workers, Ledger and CallBytes are optional.
+// CountPostponed, CountReceiverFailure, CountGivenUp, Redeliver, HasEnded, Workers, Ledger, CallBytes and Withhold
+// are optional.
 type Config struct {
 	Node       string
 	Logger     *slog.Logger
@@ -62,6 +63,8 @@ type Config struct {
 	AppMetrics *observe.MetricTable
 	// CallBytes returns the memory that the requests and replies of running calls may hold.
 	CallBytes func() int64
+	// Withhold returns why a call must wait without an attempt, or nil. The test kit holds sinks with it.
+	Withhold func(event *recordv1.Row) error
 }
 
 // Set holds the sinks of one node. It follows the definitions in the meta group, and is safe for concurrent

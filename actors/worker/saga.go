@@ -64,3 +64,22 @@ func (e *encoder) request(r *model.Request) *workerproto.Request {
 		OwnUndos: r.OwnUndos, UndoAnyway: r.UndoAnyway, GiveUp: r.GiveUp, Query: r.Query,
 	}
 }
+
+// sagaStates reads what the node has said about an entity's sagas.
+type sagaStates struct{ step *workerproto.Step }
+
+// IsRunning implements model.SagaFinder.
+func (s sagaStates) IsRunning(command, label string) (bool, error) {
+	name := workerproto.SagaName{Saga: command, Label: label}
+	for _, state := range s.step.Sagas {
+		if state.SagaName == name {
+			return state.Running, nil
+		}
+	}
+	return false, &unknownSagaError{name}
+}
+
+// unknownSagaError aborts a handler, which runs again once the node has said whether the saga is running.
+type unknownSagaError struct{ name workerproto.SagaName }
+
+func (*unknownSagaError) Error() string { return "the node has not said whether the saga is running" }

@@ -68,7 +68,7 @@ func (r *taskRun) step(s *workerproto.Step) (result workerproto.Result) {
 		c.SetDue(time.UnixMicro(s.Due).UTC())
 	}
 	if s.Handler != workerproto.Query {
-		c.Env().Existence = model.Absent
+		c.Env().Existence, c.Env().Running = model.Absent, sagaStates{s}
 		if r.exists {
 			c.Env().Existence = model.Present
 		}
@@ -77,6 +77,8 @@ func (r *taskRun) step(s *workerproto.Step) (result workerproto.Result) {
 		p := recover()
 		if missing, ok := errors.AsType[*missingError](c.Failure()); ok {
 			result = workerproto.Result{Need: missing.need(r.out)}
+		} else if unknown, ok := errors.AsType[*unknownSagaError](c.Failure()); ok {
+			result = workerproto.Result{Need: &workerproto.Need{Saga: &unknown.name}}
 		} else if c.Failure() != nil {
 			result = failed(c.Failure())
 		} else if p != nil {

@@ -222,7 +222,7 @@ func (d *Definition) add(what string, to handlers, h *Handler, missing bool, rep
 		d.Wrong("the reply to %s %s must be a generated message that is linked into the program", what, name)
 	}
 	if _, twice := to[name]; twice {
-		d.Wrong("%s %s is defined twice", what, name)
+		d.Wrong("%s %s is defined twice: declare a second message for the other handler", what, name)
 	}
 	to[name] = h
 }

@@ -70,6 +70,8 @@ type Env struct {
 	Urgency Urgency
 	// Sagas is nil outside a node.
 	Sagas SagaGuard
+	// Running is nil in a query.
+	Running SagaFinder
 	// Worker names the worker that has run the handler, if one has.
 	Worker string
 	// Result is what that worker has returned, or nil.

@@ -95,6 +95,20 @@ type SagaGuard interface {
 	Several() (bool, error)
 }
 
+// SagaFinder tells a handler about its entity's sagas.
+type SagaFinder interface {
+	// IsRunning reports whether a saga with the given command and label can still go forward.
+	IsRunning(command, label string) (bool, error)
+}
+
+// IsSagaRunning asks the run's [SagaFinder].
+func (r *Run) IsSagaRunning(command, label string) (bool, error) {
+	if r.env.Running == nil {
+		return false, errors.New("a query cannot ask whether a saga is running: keep a status in the state")
+	}
+	return r.env.Running.IsRunning(command, label)
+}
+
 // Saga returns the handler's part in sagas.
 func (r *Run) Saga() *SagaRun { return &r.writeRare().saga }
 

@@ -235,6 +235,20 @@ type Step struct {
 	// Requester is the entity that has requested a command.
 	Requester Address    `json:"requester,omitzero"`
 	Saga      *SagaInput `json:"saga,omitempty"`
+	// Sagas answers each Need.Saga of this step.
+	Sagas []SagaState `json:"sagas,omitempty"`
+}
+
+// SagaName names an entity's sagas by their command and label.
+type SagaName struct {
+	Saga  string `json:"saga"`
+	Label string `json:"label"`
+}
+
+// SagaState says whether one of the named sagas is running.
+type SagaState struct {
+	SagaName
+	Running bool `json:"running"`
 }
 
 // Caller is the sender of a command.
@@ -353,6 +367,8 @@ type Need struct {
 	To      *Span  `json:"to,omitempty"`
 	// Keys lists the keys that the handler looks up, of which From is one. It is empty for a range.
 	Keys []Span `json:"keys,omitempty"`
+	// Saga asks instead whether a saga is running.
+	Saga *SagaName `json:"saga,omitempty"`
 }
 
 // Emission is an emitted event.

@@ -40,7 +40,7 @@ def docstring(name: str, node: ast.ClassDef | Function) -> str:
 
 
 def signature(node: Function, name: str) -> str:
-    arguments = re.sub(r"^self(, )?", "", ast.unparse(node.args))
+    arguments = re.sub(r"^self(: \w+\[.*?\])?(, )?", "", ast.unparse(node.args))
     result = f" -> {ast.unparse(node.returns).strip(chr(39))}" if node.returns and node.name != "__init__" else ""
     if node.type_params:
         name += f"[{', '.join(map(ast.unparse, node.type_params))}]"
@@ -71,7 +71,8 @@ def is_property(node: Function) -> bool:
 
 def describe_class(node: ast.ClassDef) -> Iterator[str]:
     methods = [item for item in node.body if isinstance(item, (ast.FunctionDef, ast.AsyncFunctionDef))]
-    methods = [method for method in methods if "typing.overload" not in map(ast.unparse, method.decorator_list)]
+    overloads = [method for method in methods if "typing.overload" in map(ast.unparse, method.decorator_list)]
+    methods = [method for method in methods if method not in overloads]
     for method in methods:
         if method.name == "__init__" and not (ast.get_docstring(method) or "").startswith("Only the library"):
             yield signature(method, node.name)
@@ -81,7 +82,9 @@ def describe_class(node: ast.ClassDef) -> Iterator[str]:
     for method in methods:
         if not method.name.startswith("_") and not is_property(method):
             name = f"{node.name}.{method.name}"
-            yield from (f"#### {name}", signature(method, method.name), docstring(name, method))
+            forms = [form for form in overloads if form.name == method.name] or [method]
+            shown = "\n".join(signature(form, method.name) for form in forms).replace("```\n```python\n", "")
+            yield from (f"#### {name}", shown, docstring(name, method))
 
 
 def describe(module: str, title: str) -> Iterator[str]:

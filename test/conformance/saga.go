@@ -104,7 +104,9 @@ func defineSaga(k *entity.Kind[*v1.Box]) {
 		return nil
 	})
 	decide.Handle(k, func(c *entity.Context, b *v1.Box, cmd *v1.Decide) (*v1.Box, error) {
-		if cmd.GetN() == 0 {
+		if cmd.GetN() < 0 { // it only asks
+			b.Label = fmt.Sprint(saga.Running(c, cmd.GetLabel()), " ", saga.Running(c, "other"))
+		} else if cmd.GetN() == 0 {
 			saga.Cancel(c, cmd.GetLabel())
 		} else {
 			decided.Signal(c, cmd.GetLabel(), cmd)

@@ -344,6 +344,17 @@ func (s suite) sagas(t *testing.T) {
 	entitytest.Rejected(t, s.client, decide, "fund", &v1.Decide{Label: "b", N: 1}, entity.SagaNotRunning)
 	entitytest.Call(t, s.client, decide, "fund", &v1.Decide{Label: "a", N: 7})
 	entitytest.Equal(t, call.Reply(), &v1.Box{Total: 7, Notes: []string{"left 8", "left 4"}})
+	running := func(want string) {
+		t.Helper()
+		if got := entitytest.Call(t, s.client, decide, "asked", &v1.Decide{Label: "a", N: -1}).GetLabel(); got != want {
+			t.Errorf("the sagas with and without the label are running: %s, want %s", got, want)
+		}
+	}
+	running("false false")
+	entitytest.Call(t, s.client, collect, "asked", &v1.Collect{Label: "a", WaitMs: hourMs, DeadlineMs: hourMs, Early: true})
+	running("true false")
+	entitytest.Call(t, s.client, decide, "asked", &v1.Decide{Label: "a", N: 1})
+	s.await(t, "asked", &v1.Box{Total: 1, Label: "true false"})
 	entitytest.Equal(t, entitytest.Call(t, s.client, collect, "idle", &v1.Collect{WaitMs: 1, DeadlineMs: hourMs}), &v1.Box{Label: entity.WaitTimeout})
 }
 

@@ -67,6 +67,9 @@ func describePackage(t *testing.T, dir string) string {
 	w.values(append(w.pkg.Consts, w.pkg.Vars...))
 	w.functions("### "+w.pkg.Name+".", w.pkg.Funcs)
 	for _, typ := range w.pkg.Types {
+		if strings.Contains(typ.Doc, "Only Writ uses it") {
+			continue
+		}
 		w.followAlias(typ)
 		w.declaration("### "+w.pkg.Name+"."+typ.Name+"\n\n", typ.Decl, typ.Doc)
 		w.values(append(typ.Consts, typ.Vars...))

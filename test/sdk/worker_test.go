@@ -37,6 +37,8 @@ func TestWorkers(t *testing.T) {
 		node budget_test.mjs
 		./python kits_test.py
 		node kits_test.mjs
+		./python flows_test.py
+		node flows_test.mjs
 		example() { sed -n '/^## /q; /^'"$2"'[a-z]/,/^'"$2"'$/p' "$OLDPWD/../../docs/reference/$1.md" | grep -v "^$2"; }
 		example python "$1" >example.py
 		example typescript "$1" >example.mts

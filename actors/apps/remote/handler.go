@@ -297,7 +297,12 @@ func (h *call) exchange(t *task) error {
 		case time.Since(began) > workerproto.AnswerTimeout:
 			return h.unavailable(t, errOverloaded)
 		}
-		if err := t.supply(h.c, t.results[0].Need); err != nil {
+		if need := t.results[0].Need; need.Saga != nil {
+			err = t.addSaga(h.c, *need.Saga)
+		} else {
+			err = t.supply(h.c, need)
+		}
+		if err != nil {
 			return err
 		}
 	}

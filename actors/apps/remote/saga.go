@@ -1,6 +1,7 @@
 package remote
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -35,6 +36,24 @@ func encodeRefusal(r *recordv1.Refusal) *workerproto.Rejection {
 		return nil
 	}
 	return &workerproto.Rejection{Code: r.GetCode(), Reason: r.GetReason(), Message: r.GetMessage(), Details: r.GetDetails()}
+}
+
+// maxSagaQuestions limits the sagas and labels about which a handler asks, because each costs a round trip.
+const maxSagaQuestions = 64
+
+// addSaga tells the handler of the task's first message whether a saga is running.
+func (t *task) addSaga(c *model.Run, name workerproto.SagaName) error {
+	switch {
+	case slices.ContainsFunc(t.sagas, func(s workerproto.SagaState) bool { return s.SagaName == name }):
+		return errors.New("the worker asked about a saga whose state it had got")
+	case len(t.sagas) == maxSagaQuestions:
+		return model.TooMany("sagas about which a worker asks for one message", "of a worker's reads", len(t.sagas)+1, maxSagaQuestions)
+	}
+	running, err := c.IsSagaRunning(name.Saga, name.Label)
+	t.sagas = append(t.sagas, workerproto.SagaState{SagaName: name, Running: running})
+	size := len(name.Label) + stepOverhead
+	t.pendingBytes, t.extraBytes = t.pendingBytes+size, t.extraBytes+size
+	return cmp.Or(err, t.fit(nil))
 }
 
 // continueSaga copies the result of a saga's handler into the context.

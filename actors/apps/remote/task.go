@@ -23,9 +23,11 @@ type task struct {
 	// task's first message. The field allPending has all such replies, and "pending" has only the reply to the
 	// command that led to that message. A nil field is not sent.
 	pending, allPending []model.StoredReply
+	// sagas holds what the handler of the first message has asked about.
+	sagas []workerproto.SagaState
 	// extraBytes is the size of the table entries and pending replies that are sent with the task.
 	extraBytes int
-	// pendingBytes is the part of it that the replies have.
+	// pendingBytes is the part of it that the replies and the names of sagas have.
 	pendingBytes int
 	// misses counts the round trips in which the worker has asked for table entries.
 	misses int
@@ -118,6 +120,7 @@ func (t *task) encode(f *workerproto.Frame) workerproto.Task {
 		}
 	}
 	out.Steps[0].Pending, out.Steps[0].AllPending = encodePending(f, t.pending), encodePending(f, t.allPending)
+	out.Steps[0].Sagas = t.sagas
 	return out
 }
 

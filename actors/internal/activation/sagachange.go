@@ -35,16 +35,37 @@ func (sg *sagas) Admit(signals []model.Signal, deletes, command bool) (err error
 	}
 	if e, ok := errors.AsType[*model.Error](err); ok && e.Reason == model.TooLarge {
 		return sagaRejection(string(e.Reason), e.Message)
-	} else if ok { // this is the only transient error with which a handler can end
-		return model.Errorf(model.NotYet, "%s", e.Message).With(model.WaitsFor, "SAGA").Retry(time.Second)
 	}
-	return err
+	return transient(err)
 }
 
 // Several implements model.SagaGuard.
 func (sg *sagas) Several() (bool, error) {
 	ids, err := sg.openIDs("")
 	return len(ids) > 1, err
+}
+
+// IsRunning implements model.SagaFinder.
+func (sg *sagas) IsRunning(command, label string) (bool, error) {
+	h := sg.a.def.Command(command)
+	if h == nil || h.Saga == nil {
+		return false, fmt.Errorf("it asked about %.128s, which is not a saga of this kind", command)
+	}
+	now, _ := sg.a.now() // loading a saga fails if the time is guessed
+	sg.askedAt, sg.signalled = cmp.Or(sg.askedAt, now.UnixNano()), nil
+	found, err := sg.find(h.KeyName, label)
+	if err != nil {
+		return false, transient(err)
+	}
+	return slices.ContainsFunc(found, func(s *openSaga) bool { return s.MayGoOn() && s.Abandoning == nil }), nil
+}
+
+// transient converts a failure to read the sagas into the only transient error with which a handler can end.
+func transient(err error) error {
+	if e, ok := errors.AsType[*model.Error](err); ok && e.Reason != model.TooLarge {
+		return model.Errorf(model.NotYet, "%s", e.Message).With(model.WaitsFor, "SAGA").Retry(time.Second)
+	}
+	return err
 }
 
 func sagaRejection(reason, message string) error {

@@ -79,7 +79,8 @@ func (c *submitCommand) runFile(ctx context.Context, std streams, cluster *admin
 			fmt.Fprintf(std.out, "%s could not be compared with the first payloads, because the command's schema has changed\n", count(sum.NotCompared, "replay"))
 		}
 	case err == nil && sum.Checked > 0:
-		_, printErr = fmt.Fprintf(std.out, "%s checked, the file is well-formed; nothing was sent\n%v\n", count(sum.Checked, "command"), sum.Forecast)
+		_, printErr = fmt.Fprintf(std.out, "%s checked, the file is well-formed; nothing was sent\n%v\n%s\n", count(sum.Checked, "command"), sum.Forecast,
+			"the check runs no validators or handlers, so they can still refuse a command")
 	}
 	return errors.Join(printErr, err)
 }

@@ -82,6 +82,14 @@ class StoreTest(unittest.TestCase):
             runtime.advance(timedelta(days=7))
             self.assertEqual(runtime.get(subscriptions, "ann").paid_minor, 1800)
 
+    def test_refund_arrives_by_webhook(self) -> None:
+        with Runtime(app) as runtime:
+            # [START webhook]
+            body = {"type": "charge.refunded", "customer": "ann", "data": {"amount_minor": 500}}
+            runtime.webhook("processor-hooks", body, id="evt_1")
+            # [END webhook]
+            self.assertEqual(runtime.get(subscriptions, "ann").paid_minor, -500)
+
     def test_till_closes_at_night(self) -> None:
         with Runtime(app) as runtime:
             runtime.call(sell, "main", Sale(800))

@@ -73,17 +73,18 @@ def review(c: Context, refund: Refund, budget: Budget) -> Next[Refund]:
 
 @refunds.command
 def decide(c: Context, refund: Refund, cmd: Decide) -> Refund:
-    if refund.status != "waiting":
+    if not cmd.approved and claim.running(c):
+        claim.cancel(c)  # unlike a signal, this withdraws a payment that waits for the bank
+    elif cmd.approved and refund.status == "waiting":
+        refund.status = "decided"
+        decided.signal(c, cmd)
+    else:
         raise writ.Reject("NOT_WAITING", "the refund needs no decision")
-    refund.status = "decided"
-    decided.signal(c, cmd)
     return refund
 
 
 @claim.step
 def decided(c: Context, refund: Refund, decision: Decide) -> Next[Refund]:
-    if not decision.approved:
-        raise writ.Reject("NOT_APPROVED")
     return bank.call(c.id, claim.command(c), irreversible=True).then(paid)
     # [END wait]
 

@@ -36,3 +36,15 @@ class RefundTest(unittest.TestCase):
                 self.assertEqual(runtime.call(claim, str(cents), Claim("ann", cents)).status, "waiting")
             runtime.advance(timedelta(hours=73))
             self.assertEqual((self.paid, runtime.get(budgets, "support").cents), (1000, 8000))
+
+    def test_a_denial_withdraws_a_payment_that_waits(self) -> None:
+        with Runtime(app, sink_functions=True) as runtime:
+            self.open_bank(runtime)
+            release = runtime.hold(bank)
+            runtime.call(claim, "r1", Claim("ann", 1000))
+            runtime.advance(timedelta(hours=73))
+            runtime.call(decide, "r1", Decide(approved=False))
+            runtime.quiesce()
+            release()
+            runtime.finish_sagas()
+            self.assertEqual((runtime.get(refunds, "r1").status, self.paid), ("denied", 0))

@@ -53,17 +53,18 @@ func refunds() entity.Definer {
 		return claim.Reply(refund, entity.Wait(3*24*time.Hour, decided).Otherwise(overdue)), nil
 	})
 	Decide.Handle(k, func(c *entity.Context, refund *v1.Refund, cmd *v1.Decide) (*v1.Refund, error) {
-		if refund.Status != "waiting" {
+		switch {
+		case !cmd.Approved && claim.Running(c, ""):
+			claim.Cancel(c, "") // unlike a signal, this withdraws a payment that waits for the bank
+		case cmd.Approved && refund.Status == "waiting":
+			refund.Status = "decided"
+			decided.Signal(c, "", cmd)
+		default:
 			return nil, c.Reject(entity.FailedPrecondition, "NOT_WAITING", "the refund needs no decision")
 		}
-		refund.Status = "decided"
-		decided.Signal(c, "", cmd)
 		return refund, nil
 	})
-	decided.Handle(func(c *entity.Context, _ *v1.Refund, decision *v1.Decide) (*entity.Next, error) {
-		if !decision.Approved {
-			return nil, c.Reject(entity.PermissionDenied, "NOT_APPROVED", "the claim was denied")
-		}
+	decided.Handle(func(c *entity.Context, _ *v1.Refund, _ *v1.Decide) (*entity.Next, error) {
 		return Bank.Request(c.ID(), claim.Command(c)).Irreversible().Then(paid), nil
 	})
 	// [END wait]

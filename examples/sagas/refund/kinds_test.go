@@ -40,3 +40,25 @@ func TestOnlySmallClaimsArePaidWithoutApproval(t *testing.T) {
 		entitytest.Equal(t, entitytest.Get(t, c, Budgets, "support"), &v1.Budget{Cents: 8000})
 	})
 }
+
+func TestDenialWithdrawsAPaymentThatWaits(t *testing.T) {
+	entitytest.Shuffle(t, Kinds, func(t *testing.T, w *entitytest.World) {
+		w.RunFunctions()
+		bank, c := w.Sink("bank", nil), w.Client()
+		release := w.Hold("bank")
+		entitytest.Call(t, c, Fund, "support", &v1.Budget{Cents: 9000})
+		entitytest.Rejected(t, c, Decide, "r1", &v1.Decide{}, "NOT_WAITING")
+		entitytest.Call(t, c, Claim, "r1", &v1.Claim{Account: "ann", Cents: 1000})
+		entitytest.Call(t, c, Decide, "r1", &v1.Decide{Approved: true})
+		w.Advance(time.Minute)
+		entitytest.Call(t, c, Decide, "r1", &v1.Decide{})
+		w.Advance(time.Minute)
+		release()
+		w.FinishSagas()
+		entitytest.Equal(t, entitytest.Get(t, c, Refunds, "r1"), &v1.Refund{Status: "denied"})
+		entitytest.Rejected(t, c, Decide, "r1", &v1.Decide{}, "NOT_WAITING")
+		if len(bank.Received()) > 0 {
+			t.Error("the bank has paid")
+		}
+	})
+}

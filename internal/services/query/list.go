@@ -205,7 +205,7 @@ func (s *Service) checkSelection(sel *writv1.Selection) (uint32, error) {
 	case exact && ranged:
 		problem = "give either a value, or from and to"
 	case exact && sel.GetValue() == "":
-		problem = "the value is empty, and an index leaves such entities out: give one, or ask for any value"
+		problem = "the value is empty, and an index leaves such entities out: give one, or leave it out for all entities in the index (in Go, set AnyValue)"
 	case sel.GetDeleted():
 		problem = "deleted entities are in no index: list them without one"
 	case max(len(sel.GetFrom()), len(sel.GetTo())) > model.IndexOrderBytes:

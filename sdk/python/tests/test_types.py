@@ -112,7 +112,7 @@ class Types(unittest.TestCase):
                 return s
 
             names = ["a", "b"][::step]
-            settings, app = {"http": dict.fromkeys(names, 1)}, writ.App("a.v1", emits_to=names)
+            settings, app = {"custom": dict.fromkeys(names, 1)}, writ.App("a.v1", emits_to=names)
             app.message(make_dataclass("M", [("value", Annotated[Literal[tuple(names)], 1, object()], "a")]))
             for kind in (app.kind(name, Price) for name in names):
                 routes = [writ.Source("s", settings).route(name, settings) for name in names]

@@ -31,7 +31,7 @@ class AsyncClient:
 
     def __init__(
         self,
-        nodes: Sequence[str],
+        nodes: Sequence[str] | None = None,
         *,
         token: str | Callable[[], str] | None = None,
         token_file: str | os.PathLike[str] | None = None,
@@ -69,7 +69,9 @@ class AsyncClient:
         timeout: float | None = None,
     ) -> Outcome:
         """Sends a command until its outcome is known. See Client.submit."""
-        return await self._run(requests.submit(kind, id, command, fields, key, issued_at, if_version), timeout)
+        return await self._run(
+            requests.submit(kind, id, command, fields, key, self._cluster.issued_at(issued_at), if_version), timeout
+        )
 
     async def call[S, C, T](
         self,
@@ -85,7 +87,8 @@ class AsyncClient:
         """Is like submit for a command that an App declares, and returns its typed reply."""
         name = requests.name_of(message.__class__)
         request = requests.typed(
-            requests.submit(command.kind.name, id, name, None, key, issued_at, if_version), message
+            requests.submit(command.kind.name, id, name, None, key, self._cluster.issued_at(issued_at), if_version),
+            message,
         )
         return await self._run_as(request, lambda outcome: decode(command.reply, outcome.reply), timeout)
 

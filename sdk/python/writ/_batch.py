@@ -5,7 +5,7 @@ import dataclasses
 import json
 import time
 from collections.abc import Callable, Iterable, Iterator
-from datetime import UTC, datetime
+from datetime import datetime
 from itertools import islice
 from typing import NamedTuple, Self, cast
 from uuid import UUID
@@ -179,7 +179,7 @@ class Batch(Call[None]):
         self, cluster: Cluster, commands: list[_Command], reply_of: Callable[[Body], object], timeout: float
     ) -> None:
         super().__init__(cluster, _REQUEST, timeout)
-        now = datetime.now(UTC)
+        now = cluster.issued_at(None)
         with_time = f',"issued_at":"{format_time(now)}"}}\n'.encode()
         for command in commands:
             command.line += b"}\n" if command.issued_at else with_time

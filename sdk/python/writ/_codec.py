@@ -168,7 +168,7 @@ def _put_field(out: bytearray, field: Field, value: object, depth: int) -> None:
     elif field.shape == "optional":
         if value is not None:
             _put(out, field.number, field.type, value, depth)
-    elif field.key and isinstance(value, dict):
+    elif field.key and isinstance(value, (dict, frozendict)):
         entries = []
         for key, item in value.items():
             entry = bytearray()
@@ -303,7 +303,7 @@ def _message(cls: type, data: bytes, earlier: object, depth: int, use: Use) -> o
     """Decodes a message. If it has occurred before, the two are merged."""
     if depth > MAX_DEPTH:
         raise ValueError(f"the message is nested more than {MAX_DEPTH} deep")
-    known, zeros, mutable, json_fields = _plan(cls)
+    known, zeros, mutable, json_fields, frozen = _plan(cls)
     values: dict[str, Any]
     if earlier.__class__ is cls:
         values = {f.name: json_text(earlier, f) if f.json else getattr(earlier, f.name) for f in known.values()}
@@ -312,6 +312,8 @@ def _message(cls: type, data: bytes, earlier: object, depth: int, use: Use) -> o
         values, unknown = zeros.copy(), []
         for own in mutable:
             values[own.name] = own.zero()
+    for own in frozen:
+        values[own.name] = dict(values[own.name])
     for number, wire, raw, start, end in records(data):
         field = known.get(number)
         try:
@@ -339,6 +341,8 @@ def _message(cls: type, data: bytes, earlier: object, depth: int, use: Use) -> o
             raise FieldError(f"{known[number].name}.{error.field}", error.problem) from None
         except ValueError as error:
             raise FieldError(known[number].name, str(error)) from None
+    for own in frozen:
+        values[own.name] = frozendict(values[own.name])
     if any(unknown):
         values[_UNKNOWN] = cls, b"".join(unknown)
     elif not json_fields:
@@ -353,6 +357,7 @@ class _Plan(NamedTuple):
     zeros: dict[str, Any]
     mutable: list[Field]  # each message needs its own zeros of these
     json: list[Field]
+    frozen: list[Field]
 
 
 @functools.cache
@@ -360,7 +365,7 @@ def _plan(cls: type) -> _Plan:
     known = fields(cls)
     zeros = {f.name: None if f.json else f.zero() for f in known.values()}
     mutable = [f for f in known.values() if f.shape in ("repeated", "map") or is_record(zeros[f.name].__class__)]
-    return _Plan(known, zeros, mutable, [f for f in known.values() if f.json])
+    return _Plan(known, zeros, mutable, [f for f in known.values() if f.json], [f for f in known.values() if f.frozen])
 
 
 def assemble(cls: type, values: dict[str, object], use: Use) -> object:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple, NoReturn, Protocol
 
 from . import _protocol as wire
 from ._codec import marshal_for
+from ._declarations import Empty
 from ._jsonfield import Purpose, Readings
 from ._rebuilt import marshal_over, note_overwrite, unmarshal_entry
 from ._schema import full_name
@@ -132,6 +133,8 @@ def pack(message: object, package: str) -> wire.Packed:
 
 
 def encode_as(cls: type, message: object, purpose: Purpose = "any") -> bytes:
+    if message is None and cls is Empty:
+        return b""
     if message.__class__ is not cls:
         raise TypeError(f"expected a {cls.__name__}, but got a {type(message).__name__}")
     return marshal_for(purpose, message)
@@ -307,6 +310,17 @@ class Context:
     def _signal(self, signal: wire.Signal, label: str) -> None:
         signal["label"] = _text("the label", label)
         self._result.setdefault("signals", []).append(signal)
+
+    def _is_running(self, saga: str, label: str) -> bool:
+        name = {"saga": saga, "label": _text("the label", label)}
+        if self._step["handler"] == "query":
+            raise TypeError("a query cannot ask whether a saga is running: keep a status in the state")
+        if not self._task.get("saga_trees"):  # World runs no sagas
+            return False
+        for state in self._step.get("sagas", []):
+            if (state["saga"], state["label"]) == (saga, label):
+                return state["running"]
+        self._abort({"saga": name})
 
     def _abort(self, need: dict[str, object]) -> NoReturn:
         self._need = self._need or need

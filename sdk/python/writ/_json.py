@@ -107,8 +107,9 @@ def _decode(hint: object, value: Json, path: str, owner: type = object) -> objec
         return None if value is None else _decode(present, value, path, owner)
     if origin is list and isinstance(value, list):
         return [_decode(args[0], item, f"{path}[{i}]", owner) for i, item in enumerate(value)]
-    if origin is dict and isinstance(value, dict):
-        return {_decode(args[0], k, path): _decode(args[1], v, f"{path}[{k!r}]", owner) for k, v in value.items()}
+    if origin in (dict, frozendict) and isinstance(value, dict):
+        items = {_decode(args[0], k, path): _decode(args[1], v, f"{path}[{k!r}]", owner) for k, v in value.items()}
+        return items if origin is dict else frozendict(items)
     if origin is None and isinstance(hint, type):
         if is_record(hint) and isinstance(value, dict):
             return _decode_fields(hint, value, path)
@@ -149,7 +150,8 @@ def _numbered_from_json(cls: type, message: dict[str, Json], path: str) -> objec
         if f.json:
             values[f.name] = json.dumps(value, ensure_ascii=False, separators=(",", ":")) if f.name in message else None
         elif f.key and isinstance(value, dict):
-            values[f.name] = {_decode(f.key.cls, key, path): convert(f, item) for key, item in value.items()}
+            items = {_decode(f.key.cls, key, path): convert(f, item) for key, item in value.items()}
+            values[f.name] = frozendict(items) if f.frozen else items
         elif isinstance(value, list):
             values[f.name] = [convert(f, item) for item in value]
         elif value is not None:

@@ -490,7 +490,7 @@ class JsonField:
     def _is_moved_collection(self, value: object, new: object, read: object) -> bool:
         """Reports whether a value is a list or map that may have been copied from another field."""
         if isinstance(new, dict) and isinstance(read, dict):
-            is_map = isinstance(value, dict) and self._converter.is_map(read.keys())
+            is_map = isinstance(value, (dict, frozendict)) and self._converter.is_map(read.keys())
             return is_map and is_related(read, new, self._converter.tags)
         return new == read
 

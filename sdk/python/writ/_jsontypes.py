@@ -142,15 +142,18 @@ class _Plain:
 def _check_plain(value: object, path: Path) -> None:
     if len(path) > MAX_DEPTH:
         raise JsonError((), f"is nested more than {MAX_DEPTH} deep")
-    if isinstance(value, (dict, list)):
+    if isinstance(value, (dict, frozendict, list)):
         for key, item in parts(value).items():
-            if isinstance(value, dict) and not isinstance(key, str):
+            if not isinstance(value, list) and not isinstance(key, str):
                 raise JsonError((*path, key), "has a key that would come back as a str")
             _check_plain(item, (*path, key))
     elif isinstance(value, float) and not math.isfinite(value):
         raise JsonError(path, f"is {value}, which JSON cannot hold")
     elif not isinstance(value, SCALARS):
         raise JsonError(path, f"is a {type(value).__name__}, which is not JSON: convert it, or declare its type")
+
+
+_ACCEPTED: dict[type, tuple[type, ...]] = {float: (int, float), dict: (dict, frozendict)}
 
 
 def _check_type(hint: object, value: object, path: Path) -> None:
@@ -169,7 +172,7 @@ def _check_type(hint: object, value: object, path: Path) -> None:
     if origin is Literal and not any(type(value) is type(arg) and value == arg for arg in args):
         raise JsonError(path, f"must be one of {', '.join(map(json.dumps, args))}")
     if isinstance(origin, type) and origin not in (object, typing.Any):
-        accepted: tuple[type, ...] = (int, float) if origin is float else (origin,)
+        accepted: tuple[type, ...] = _ACCEPTED.get(origin, (origin,))
         if not isinstance(value, accepted) or isinstance(value, bool) and origin is not bool:
             raise JsonError(path, f"must be of the type {origin.__name__}")
         for key, item in parts(value).items() if args else ():

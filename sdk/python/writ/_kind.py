@@ -2,16 +2,16 @@
 
 import base64
 import inspect
-import json
 import types
 import typing
 from annotationlib import Format
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
-from typing import Any, Literal, NamedTuple, cast
+from typing import Any, Literal, NamedTuple, Never, cast
 
 from . import _protocol as wire
+from ._classes import is_record
 from ._codec import marshal, received
 from ._context import (
     Answer,
@@ -28,12 +28,14 @@ from ._context import (
     rejection_of,
 )
 from ._cron import check_calendar
+from ._declarations import Empty
 from ._functions import Function, SinkFunction
 from ._hints import annotations_of, bare, members
 from ._json import decode
 from ._mistakes import check_reply, check_returned
 from ._results import Entity
 from ._schema import fields, full_name
+from ._settings import check_sink_settings, settings_text
 from ._startup import check_state
 from ._steps import (
     Abandoned,
@@ -74,10 +76,6 @@ def check_always_on(option: str, value: object) -> None:
         raise ValueError(f"{option} can no longer be turned off: {_UPGRADE_STEPS[option]}")
 
 
-def _settings(settings: Mapping[str, object] | None) -> str:
-    return json.dumps(settings) if settings else ""
-
-
 class SinkDefaults:
     """Gives an app's default settings to its sinks."""
 
@@ -90,8 +88,8 @@ class SinkDefaults:
 
         A node accepts them only if their settings are equal or empty.
         """
-        entry["settings"] = _settings({**self._defaults, **(settings or {})})
-        entries, bare = self._entries.setdefault(name, []), _settings(self._defaults)
+        entry["settings"] = settings_text({**self._defaults, **(settings or {})})
+        entries, bare = self._entries.setdefault(name, []), settings_text(self._defaults)
         entries.append(entry)
         if any(e["settings"] != bare for e in entries):
             for e in entries:
@@ -112,8 +110,8 @@ class Source(NamedTuple):
 
     def route(self, record_type: str, route: Mapping[str, object] | None = None) -> dict[str, str]:
         """Turns the records of one type into a command. Pass the result to Kind.command_with."""
-        shared = _settings(self.settings)
-        return {"source": self.name, "settings": shared, "type": record_type, "route": _settings(route)}
+        shared = settings_text(self.settings)
+        return {"source": self.name, "settings": shared, "type": record_type, "route": settings_text(route)}
 
 
 def _signature[S, C](handler: Callable[[Context, S, C], object]) -> tuple[type[C], object]:
@@ -123,6 +121,18 @@ def _signature[S, C](handler: Callable[[Context, S, C], object]) -> tuple[type[C
     if len(names) != 3 or names[2] not in hints or "return" not in hints:
         raise TypeError(f"annotate {handler.__name__} as (c: Context, state: State, message: Message) -> Reply")
     return cast(type[C], bare(hints[names[2]])), hints["return"]
+
+
+def _reply_type(handler: Callable[..., object], hint: object) -> Any:
+    """Returns the message with which a handler replies. None stands for Empty."""
+    reply = _result(hint)
+    if reply in (None, types.NoneType):
+        return Empty
+    if not is_record(reply):
+        advice = "return None, or a dataclass or BaseModel that has the value in a numbered field"
+        name = inspect.formatannotation(reply)
+        raise TypeError(f"the handler {handler.__name__} returns {name}, which is not a message: {advice}")
+    return reply
 
 
 def _result(hint: object) -> Any:
@@ -152,8 +162,22 @@ class Kind[S]:
         self._sink_defaults = SinkDefaults({})
         check_state(state)
 
-    def command[C, R](self, handler: Callable[[Context, S, C], R | None]) -> Command[S, C, R]:
-        """Declares a command from its handler's annotations. The handler changes the state in place."""
+    @typing.overload
+    def command[C](self, handler: Callable[[Context, S, C], None]) -> Command[S, C, Empty]: ...
+
+    @typing.overload
+    def command[C, R](self, handler: Callable[[Context, S, C], R | None]) -> Command[S, C, R]: ...
+
+    def command[C, R](
+        self, handler: Callable[[Context, S, C], R | None] | None = None, **options: Never
+    ) -> Command[S, C, R]:
+        """Declares a command from its handler's annotations. For options, use command_with.
+
+        The handler changes the state in place. If it returns None, the reply is Empty.
+        """
+        if handler is None or options:
+            given = ", ".join(f"{name}={options[name]!r}" for name in options)
+            raise TypeError(f"command takes only a handler: write @kind.command_with({given})")
         return self._command(handler, {}, returns_view=False)
 
     def command_with(
@@ -216,7 +240,7 @@ class Kind[S]:
     def query[C, R](self, handler: Callable[[Context, S, C], R]) -> Query[S, C, R]:
         """Declares a query from its handler's annotations. The handler must change nothing."""
         message, hint = _signature(handler)
-        reply: type[R] = _result(hint)
+        reply: type[R] = _reply_type(handler, hint)
 
         def run(c: Context, state: S, data: bytes) -> bytes:
             return encode_as(reply, handler(c, state, self._input(c, message, data)))
@@ -293,6 +317,7 @@ class Kind[S]:
         of a string enum reaches the handler as a str.
         """
         request, reply = bare(request), bare(reply)
+        check_sink_settings(name, settings or {})
         check_always_on("plain_decimals", (settings or {}).get("plain_decimals", True))
         entry: dict[str, object] = {"name": name, "request": self._use(request), "reply": self._use(reply)}
         self._sink_defaults.apply(name, entry, settings)
@@ -308,12 +333,14 @@ class Kind[S]:
         self, handler: Callable[[Context, S, C], R | None], options: dict[str, object], *, returns_view: bool
     ) -> Command[S, C, R]:
         message, hint = _signature(handler)
-        reply: type[R] = _result(hint)
+        reply: type[R] = _reply_type(handler, hint)
 
         def run(c: Context, state: S, data: bytes) -> bytes | None:
             value = handler(c, state, self._input(c, message, data))
             if not returns_view and c._result.keys().isdisjoint(("delete", "reply_later")):
                 check_reply(value, state, c._stored, message.__name__, "command_with")
+            if value is not None and reply is Empty and value.__class__ is not Empty:
+                raise TypeError(f"{handler.__name__} returned a {type(value).__name__}: annotate that as its result")
             return None if value is None and "reply_later" in c._result else encode_as(reply, value)
 
         entry: dict[str, object] = {"reply": self._use(reply), **options}
@@ -363,7 +390,9 @@ class Kind[S]:
         if inspect.isfunction(handler) and handler.__code__.co_flags & lazy:
             raise TypeError(f"the handler of {name} must be a plain function: call other systems through a sink")
         if self._handlers.setdefault((role, name), run) is not run:
-            raise ValueError(f"the kind {self.name} already has a handler for the {role} {name}")
+            by_message = role in ("command", "event", "query")
+            advice = "declare a second class for the other one" if by_message else "rename or remove one of them"
+            raise ValueError(f"the kind {self.name} already has a handler for the {role} {name}: {advice}")
         return name
 
     def _use(self, message: type) -> str:
@@ -381,6 +410,12 @@ class _CommandDecorator[S]:
     options: dict[str, object]
     returns_view: bool
 
+    @typing.overload
+    def __call__[C](self, handler: Callable[[Context, S, C], None]) -> Command[S, C, Empty]: ...
+
+    @typing.overload
+    def __call__[C, R](self, handler: Callable[[Context, S, C], R | None]) -> Command[S, C, R]: ...
+
     def __call__[C, R](self, handler: Callable[[Context, S, C], R | None]) -> Command[S, C, R]:
         return self.kind._command(handler, self.options, returns_view=self.returns_view)
 
@@ -396,7 +431,7 @@ class _SagaDecorator[S]:
         kind, (message, hint) = self.kind, _signature(handler)
         if typing.get_origin(hint := _result(hint)) is not Next:
             raise TypeError(f"annotate the result of {handler.__name__} as writ.Next[Reply]")
-        reply: type[R] = bare(typing.get_args(hint)[0])
+        reply: type[R] = _reply_type(handler, typing.get_args(hint)[0])
 
         def run(c: Context, state: S, data: bytes) -> None:
             command = kind._input(c, message, data)
@@ -561,6 +596,14 @@ class Saga[S, C, R](Command[S, C, R]):
             raise TypeError(f"only the handlers of the saga {self._name} can ask for its command")
         return self._accepted(c._step["message"])
 
+    def running(self, c: Context, *, label: str = "") -> bool:
+        """Reports whether the entity has such a saga that has begun, and is neither finished nor being undone.
+
+        If so, cancel and signal do not reject the command with SAGA_NOT_RUNNING. The result does not reflect the
+        calling handler's own signals. A query cannot call it.
+        """
+        return c._is_running(self._name, label)
+
     def cancel(self, c: Context, *, label: str = "") -> None:
         """Undoes the entity's open saga, from an ordinary handler.
 
@@ -657,6 +700,14 @@ class Requester[S, C, R]:
         return kind._requested.setdefault((to.kind, command), entry)
 
 
+class _FunctionDecorator[C, R](typing.Protocol):
+    @typing.overload
+    def __call__(self, function: SinkFunction[C, R], /) -> SinkFunction[C, R]: ...
+
+    @typing.overload
+    def __call__(self: _FunctionDecorator[C, Empty], function: SinkFunction[C, None], /) -> SinkFunction[C, None]: ...
+
+
 @dataclass(frozen=True)
 class Sink[S, C, R](Callee[C, R]):
     """An external system to which a kind sends requests C, and which replies with R."""
@@ -688,11 +739,14 @@ class Sink[S, C, R](Callee[C, R]):
     def function(self, function: SinkFunction[C, R], *, limit: int | None = None) -> SinkFunction[C, R]: ...
 
     @typing.overload
-    def function(self, *, limit: int | None = None) -> Callable[[SinkFunction[C, R]], SinkFunction[C, R]]: ...
-
     def function(
-        self, function: SinkFunction[C, R] | None = None, *, limit: int | None = None
-    ) -> SinkFunction[C, R] | Callable[[SinkFunction[C, R]], SinkFunction[C, R]]:
+        self: Sink[S, C, Empty], function: SinkFunction[C, None], *, limit: int | None = None
+    ) -> SinkFunction[C, None]: ...
+
+    @typing.overload
+    def function(self, *, limit: int | None = None) -> _FunctionDecorator[C, R]: ...
+
+    def function(self, function: SinkFunction[C, Any] | None = None, *, limit: int | None = None) -> object:
         """Declares the function that handles the requests. It may be async, and may do I/O.
 
         It returns the reply, or raises Reject or NotYet. Any other exception leaves the outcome unknown. With

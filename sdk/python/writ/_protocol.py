@@ -73,6 +73,12 @@ class RawAnswer(TypedDict, total=False):
     unknown: bool
 
 
+class SagaState(TypedDict):
+    saga: str
+    label: str
+    running: bool
+
+
 class Step(TypedDict, total=False):
     handler: str
     message: Packed
@@ -86,6 +92,7 @@ class Step(TypedDict, total=False):
     answer: RawAnswer
     requester: Address
     saga: SagaInput
+    sagas: list[SagaState]
 
 
 class Task(TypedDict, total=False):
@@ -97,6 +104,7 @@ class Task(TypedDict, total=False):
     state: bytes
     pages: list[Page]
     steps: list[Step]
+    saga_trees: bool
 
 
 class Call(TypedDict, total=False):

@@ -103,7 +103,7 @@ class _Matcher:
         """Yields the messages in a field, each with the stored one whose place it has."""
         if field.shape not in ("repeated", "map"):
             yield value, raws[-1]
-        elif field.key and isinstance(value, dict):
+        elif field.key and isinstance(value, (dict, frozendict)):
             entries = {entry.get(1, [0])[-1]: entry.get(2, [b""])[-1] for entry in map(_by_number, raws)}
             for key, item in value.items():
                 if isinstance(raw := entries.get(_by_number(encode_key(field.key, key))[1][0]), bytes):
@@ -154,7 +154,13 @@ def _messages(message: object) -> Iterator[object]:
     for field in fields(message.__class__).values():
         if field.type.name == "message":
             value = getattr(message, field.name)
-            items = value.values() if isinstance(value, dict) else value if isinstance(value, list) else [value]
+            items = (
+                value.values()
+                if isinstance(value, (dict, frozendict))
+                else value
+                if isinstance(value, list)
+                else [value]
+            )
             for item in cast(list[object], items):
                 if item.__class__ is field.type.cls:
                     yield from _messages(item)

@@ -4,7 +4,7 @@ import dataclasses
 import json
 import uuid
 from collections.abc import Iterator
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import Literal, cast
 from urllib.parse import quote, urlencode
 
@@ -89,12 +89,11 @@ def submit(
     command: object,
     fields: object,
     key: str | uuid.UUID | None,
-    issued_at: datetime | None,
+    issued_at: datetime,
     if_version: int | None,
 ) -> Request[Outcome]:
     name, body = _message(command, fields)
     used = key_of(key)
-    issued_at = issued_at or datetime.now(UTC)
     path = _path(kind, id, name, issued_at=format_time(issued_at), if_version=if_version)
     return Request(
         "POST",

@@ -3,12 +3,13 @@
 import ipaddress
 import json
 import logging
+import os
 import random
 import ssl
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import NamedTuple
 from urllib.parse import quote, unquote, urlsplit
 
@@ -30,6 +31,7 @@ RETRIED = frozenset({"NOT_EXECUTED", "OVERLOADED", "NOT_YET", "OUTCOME_UNKNOWN",
 # The first attempts are short, so that a frozen node is left quickly. Later ones outlast the 30 seconds
 # for which a node waits for a deferred reply.
 MIN_ATTEMPT, MAX_ATTEMPT = 5.0, 35.0
+_SIMULATED_ATTEMPT = 86400.0  # a handler may be stopped in a debugger
 MIN_PAUSE, MAX_PAUSE = 0.025, 2.0
 
 # No retry starts this close to the deadline. Cutting it off would turn "not executed" into "unknown".
@@ -62,7 +64,7 @@ class Cluster:
 
     def __init__(
         self,
-        urls: Sequence[str],
+        urls: Sequence[str] | None,
         tokens: TokenSource | None,
         tenant: str | None,
         tls: ssl.SSLContext | TlsFiles | None,
@@ -71,9 +73,10 @@ class Cluster:
     ) -> None:
         self._insecure = insecure
         self.traceparent = traceparent or current_traceparent
+        urls = os.environ.get("WRIT_URL", "") if urls is None else urls
         urls = [u.strip() for u in (urls.split(",") if isinstance(urls, str) else urls) if u.strip()]
         if not urls:
-            raise ValueError("give the URL of at least one node, such as http://localhost:7401")
+            raise ValueError("give the URL of at least one node, such as http://localhost:7401, or set WRIT_URL")
         if tls is None and any(url.startswith("https:") for url in urls):
             tls = TlsFiles()
         self.nodes = [_parse_node(url, tls) for url in urls]
@@ -83,8 +86,14 @@ class Cluster:
         self.tokens = tokens or TokenSource(None, None)
         self.own_tenant: str | None = None
         """The latest tenant that a node has named, escaped as in a header. It is empty if the lookup has named none."""
+        self.virtual_time: Callable[[], datetime | None] = lambda: None
+        """The clock of a test's Runtime, if that is the cluster. It then makes the retries itself."""
         if tenant is not None:
             self.headers["Writ-Tenant"] = quote(printable("the tenant", tenant, ascii_only=False), safe="")
+
+    def issued_at(self, given: datetime | None) -> datetime:
+        """Returns the time of a command's first attempt."""
+        return given or self.virtual_time() or datetime.now(UTC)
 
     def check_privacy(self, *nodes: Node) -> None:
         """Raises ValueError if others could read the token on its way to one of the nodes."""
@@ -228,6 +237,7 @@ class Call[T]:
         """The bearer token of the current attempt."""
         self._renewed = False  # set if that replaces one for which the previous attempt was refused
         self._cluster = cluster
+        self._simulated = cluster.virtual_time() is not None
         self._index = cluster.preferred
         self._deadline = time.monotonic() + timeout
         self._attempts = 0
@@ -275,6 +285,8 @@ class Call[T]:
 
     def limit(self) -> float:
         """Returns for how long the current attempt may wait for the node."""
+        if self._simulated:
+            return _SIMULATED_ATTEMPT
         return max(0.001, min(self._attempt_limit, self._deadline - time.monotonic()))
 
     def connected_to(self, node: Node) -> None:
@@ -386,7 +398,7 @@ class Call[T]:
         if not same_node:
             self._index = (self._index + 1) % len(self._cluster.nodes)
         wait += random.uniform(0, self._pause)
-        while helps and time.monotonic() + wait + LAST_ATTEMPT < self._deadline:
+        while helps and not self._simulated and time.monotonic() + wait + LAST_ATTEMPT < self._deadline:
             self._pause = min(2 * self._pause, MAX_PAUSE)
             log.debug("writ: retrying %s in %.2f s: %s %s", self.request.path, wait, *problem[:2])
             yield wait

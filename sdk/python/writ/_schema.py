@@ -27,7 +27,9 @@ _ZEROS: dict[str, object] = {"double": 0.0, "float": 0.0, "bool": False, "string
 _TEXT_ZEROS: dict[object, object] = {Decimal: Decimal(0), date: date.min, UUID: UUID(int=0)}
 _ALTERNATIVES = {
     **dict.fromkeys(("set", "frozenset", "tuple", "Sequence", "deque"), "use a list"),
-    **dict.fromkeys(("list", "dict"), "name the type of its items, and wrap it in a message to nest it or allow None"),
+    **dict.fromkeys(
+        ("list", "dict", "frozendict"), "name the type of its items, and wrap it in a message to nest it or allow None"
+    ),
     **dict.fromkeys(("AnyUrl", "AnyHttpUrl", "HttpUrl", "Url", "SecretStr"), "use str, with a validator"),
     "NaiveDatetime": "use datetime, with a time zone",
 }
@@ -96,12 +98,15 @@ class Field(NamedTuple):
     json: JsonField | None = None  # it converts the attribute to the field's string
     given: bool = False  # JSON must give it. Protobuf cannot, because it omits zeros.
     former_names: tuple[str, ...] = ()
+    frozen: bool = False  # the map is a frozendict
 
     def zero(self) -> object:
         if self.shape == "plain":
             return self.type.zero()
         if self.json:
             return self.json.absent()
+        if self.frozen:
+            return frozendict()
         return [] if self.shape == "repeated" else {} if self.shape == "map" else None
 
     def proto_name(self) -> str:
@@ -128,7 +133,7 @@ def fields(cls: type) -> dict[int, Field]:
     if cls in _FIELDS:
         return _FIELDS[cls]
     if cls in (types.NoneType,):
-        raise TypeError("None is not a message: for a reply that says nothing, return writ.Empty()")
+        raise TypeError("None is not a message: for one that says nothing, use writ.Empty")
     if not is_record(cls):
         advice = "declare a class with @dataclass, or a BaseModel of pydantic 2"
         raise TypeError(f"{cls!r} is not a message: {advice}; {_USE_JSON}")
@@ -198,10 +203,15 @@ def _mapped_fields(declared: Attribute, owner: type) -> Iterator[Field]:
             if field.shape == "plain" and default in field.type.members:
                 field = field._replace(type=field.type._replace(default=field.type.members.index(default)))
             if default is not dataclasses.MISSING and default != field.zero():
-                raise TypeError(f"a stored message cannot keep the default {default!r}: use {field.zero()!r}")
+                break
             yield field
+        else:
+            return
     except TypeError as error:
         raise TypeError(f"{str(error).removesuffix('; ' + _USE_JSON)}; {_USE_JSON}") from None
+    optional = f"declare {field.type.cls.__name__} | None = None, or " if field.shape == "plain" else ""
+    advice = f"{optional}use {field.zero()!r}, and apply the default in the handler"
+    raise TypeError(f"a stored message cannot keep the default {default!r}: {advice}")
 
 
 def _fields(name: str, hint: object, owner: type) -> list[Field]:
@@ -265,17 +275,17 @@ def _field(name: str, hint: object, owner: type) -> Field:
             raise TypeError("put None inside the annotation, as in Annotated[int | None, 1]")
     inner, number, notes = _annotation(name, hint, owner)
     origin, args = typing.get_origin(inner), typing.get_args(inner)
-    if origin in (list, dict) and _required(notes):
+    if origin in (list, dict, frozendict) and _required(notes):
         raise TypeError(
             "a list or a dict cannot be required, because an empty one is not sent: check it in the handler"
         )
     if origin is list and args:
         return Field(name, number, "repeated", _annotated_type(args[0], notes, owner))
-    if origin is dict and args:
+    if origin in (dict, frozendict) and args:
         key = _type(args[0], None, owner)
         if key.name not in ("string", "int64"):
             raise TypeError("the keys of a dict must be str or int")
-        return Field(name, number, "map", _annotated_type(args[1], notes, owner), key)
+        return Field(name, number, "map", _annotated_type(args[1], notes, owner), key, frozen=origin is frozendict)
     value = _annotated_type(without_none(inner) or inner, notes, owner)
     if without_none(inner) is None and value.name in ("message", "timestamp") and not _required(notes):
         raise TypeError(f"it can be absent, so declare it as {value.cls.__name__} | None")

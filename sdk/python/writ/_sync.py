@@ -29,7 +29,8 @@ _IO_ERRORS = (OSError, http.client.HTTPException)
 class Client:
     """A client for one cluster. It is safe to share between threads, and to inherit by a fork.
 
-    nodes are the URLs of the nodes' HTTP APIs. tenant acts for another tenant than the token's own.
+    nodes are the URLs of the nodes' HTTP APIs. By default, they are in the environment variable WRIT_URL, separated by
+    commas. tenant acts for another tenant than the token's own.
     tls verifies https nodes; the default trusts the system's authorities. timeout is the number of
     seconds for which a call is retried. traceparent returns the caller's current W3C trace context; the
     default asks OpenTelemetry, if the program uses it.
@@ -44,7 +45,7 @@ class Client:
 
     def __init__(
         self,
-        nodes: Sequence[str],
+        nodes: Sequence[str] | None = None,
         *,
         token: str | Callable[[], str] | None = None,
         token_file: str | os.PathLike[str] | None = None,
@@ -89,7 +90,9 @@ class Client:
 
         It raises RejectedError, NotExecutedError or OutcomeUnknownError.
         """
-        return self._run(requests.submit(kind, id, command, fields, key, issued_at, if_version), timeout)
+        return self._run(
+            requests.submit(kind, id, command, fields, key, self._cluster.issued_at(issued_at), if_version), timeout
+        )
 
     def call[S, C, T](
         self,
@@ -105,7 +108,8 @@ class Client:
         """Is like submit for a command that an App declares, and returns its typed reply."""
         name = requests.name_of(message.__class__)
         request = requests.typed(
-            requests.submit(command.kind.name, id, name, None, key, issued_at, if_version), message
+            requests.submit(command.kind.name, id, name, None, key, self._cluster.issued_at(issued_at), if_version),
+            message,
         )
         return self._run_as(request, lambda outcome: decode(command.reply, outcome.reply), timeout)
 

@@ -290,6 +290,9 @@ def _replace_nested(message: object, replace: Callable[[str, object], object]) -
         value = getattr(message, name)
         if value.__class__ in classes:
             object.__setattr__(message, name, replace(name, value))
+        elif isinstance(value, frozendict):
+            items = {key: replace(name, item) if item.__class__ in classes else item for key, item in value.items()}
+            object.__setattr__(message, name, frozendict(items))
         elif isinstance(value, (list, dict)):
             for key in value if isinstance(value, dict) else range(len(value)):
                 if value[key].__class__ in classes:
@@ -297,7 +300,7 @@ def _replace_nested(message: object, replace: Callable[[str, object], object]) -
 
 
 def _items(value: object) -> Iterable[object]:
-    return value.values() if isinstance(value, dict) else value if isinstance(value, list) else [value]
+    return value.values() if isinstance(value, (dict, frozendict)) else value if isinstance(value, list) else [value]
 
 
 def declares_validators(cls: type) -> bool:

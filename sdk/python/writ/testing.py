@@ -1,5 +1,6 @@
 """Tests an app in virtual time: World needs no node, and Runtime drives the real runtime in the writ binary."""
 
+import typing
 from bisect import bisect_left, insort
 from collections import deque
 from collections.abc import Callable
@@ -12,6 +13,7 @@ from ._app import App
 from ._checks import exceeded_limit
 from ._codec import FieldError, unmarshal
 from ._context import Journal, Reject, pack
+from ._declarations import Empty
 from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritError
 from ._hints import bare
 from ._jsonfield import step as json_step
@@ -110,12 +112,19 @@ class World:
         own = (e["message"] for e in self._sent if e["to"]["kind"] == to)
         return [unmarshal(message, packed["data"]) for packed in own if packed["type"] == name]
 
-    def answer[S, C, R](self, sink: Sink[S, C, R], receiver: Callable[[C], R]) -> None:
+    @typing.overload
+    def answer[S, C, R](self, sink: Sink[S, C, R], receiver: Callable[[C], R]) -> None: ...
+
+    @typing.overload
+    def answer[S, C](self, sink: Sink[S, C, Empty], receiver: Callable[[C], None]) -> None: ...
+
+    def answer[S, C, R](self, sink: Sink[S, C, R], receiver: Callable[[C], R | None]) -> None:
         """Plays the external system behind a sink. The receiver declines a request by raising Reject."""
 
         def respond(data: bytes) -> wire.RawAnswer:
             try:
-                reply = pack(receiver(unmarshal(sink.request, data)), self._app.name)
+                value = receiver(unmarshal(sink.request, data))
+                reply = pack(Empty() if value is None and sink.reply is Empty else value, self._app.name)
             except Reject as rejection:
                 return {"status": 402, "declined": rejection.result["reject"]["reason"]}
             try:

@@ -24,6 +24,12 @@ export async function runAttempt<T>(attempt: Attempt, body: () => T): Promise<Aw
   }
 }
 
+/** Reports whether the caller is known to be a running sink function. */
+export function isInFunction(): boolean {
+  const own = current?.getStore();
+  return own !== undefined && running.has(own);
+}
+
 /** Returns a time that covers the timeout of the calling function, whichever that is. */
 export function longestTimeoutMs(): number {
   let longest = 0;

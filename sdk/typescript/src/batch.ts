@@ -133,7 +133,7 @@ class Batch extends Call {
 
   constructor(cluster: Cluster, commands: Command[], private readonly convert: (reply: Json | undefined) => unknown, options: CallOptions) {
     super(cluster, { method: "POST", path: "/v1/:batch", headers: { "Content-Type": JSON_LINES }, key: "batch" }, options);
-    const now = new Date(), withTime = `,"issued_at":"${now.toISOString()}"}\n`;
+    const now = cluster.virtualTime?.() ?? new Date(), withTime = `,"issued_at":"${now.toISOString()}"}\n`;
     for (const command of commands) {
       command.line += command.issuedAt ? "}\n" : withTime;
       command.issuedAt ??= now;

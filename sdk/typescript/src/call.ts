@@ -320,7 +320,7 @@ export class Call {
     this.index = (this.index + 1) % this.cluster.nodes.length;
     do {
       waitMs += Math.random() * this.pauseMs;
-      if (!helps || performance.now() + waitMs + LAST_ATTEMPT_MS >= this.deadline) throw this.finalError(problem);
+      if (!helps || this.cluster.virtualTime || performance.now() + waitMs + LAST_ATTEMPT_MS >= this.deadline) throw this.finalError(problem);
       this.pauseMs = Math.min(2 * this.pauseMs, MAX_PAUSE_MS);
       await sleep(waitMs, this.options.signal);
       waitMs = 0;

@@ -29,9 +29,10 @@ export interface CommandRef<C extends object, R extends object, K = never> {
  * not checked at run time.
  */
 export class Client {
-  private readonly cluster: Cluster;
+  /** Only the library uses this. */
+  readonly cluster: Cluster;
 
-  constructor(options: T.ClientOptions) {
+  constructor(options: T.ClientOptions = {}) {
     this.cluster = new Cluster(options);
   }
 
@@ -228,7 +229,7 @@ export class Client {
   private async send<R>(
     segments: string[], content: Pick<Request, "body" | "typed">, options: T.SubmitOptions, convert: (reply: Json | undefined) => R,
   ): Promise<T.Outcome<R>> {
-    const { key = newKey(), issuedAt = new Date(), ifVersion } = options;
+    const { key = newKey(), issuedAt = this.cluster.virtualTime?.() ?? new Date(), ifVersion } = options;
     const path = pathOf(segments) + search({ issued_at: issuedAt.toISOString(), if_version: ifVersion });
     const call = new Call(this.cluster, { method: "POST", path, headers: keyHeader(key), key, issuedAt, subject: subjectOf(segments, key), ...content }, options);
     const body = await call.run("executed");

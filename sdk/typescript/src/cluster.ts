@@ -28,16 +28,18 @@ export class Cluster {
   readonly learnsTenant: boolean;
   /** The lookup of the tenant that is under way. It never fails. */
   lookup: Promise<void> | undefined;
+  /** The clock of a test's Runtime, if that is the cluster. It then makes the retries itself. */
+  virtualTime: (() => Date) | undefined;
   private readonly guardsToken: boolean;
   private readonly hasOwnFetch: boolean;
   private readonly direct = { http: fetchWith({}, "http"), https: fetchWith({}) };
   /** Set once the caller's fetch seems to choose each request's token or tenant. One call then says nothing about the next. */
   private tenantVaries = false;
 
-  constructor({ nodes, token, tokenFile, insecure, tenant, timeoutMs, traceparent, tls, fetch: ownFetch }: ClientOptions) {
+  constructor({ nodes = process?.env?.WRIT_URL?.split(",").filter((url) => url.trim()), token, tokenFile, insecure, tenant, timeoutMs, traceparent, tls, fetch: ownFetch }: ClientOptions) {
     this.traceparent = traceparent ?? currentTraceparent;
     if (!Array.isArray(nodes) || nodes.length === 0) {
-      throw new TypeError("nodes must list the URL of at least one node, such as http://127.0.0.1:7401");
+      throw new TypeError("nodes must list the URL of at least one node, such as http://127.0.0.1:7401, or WRIT_URL must be set");
     }
     this.nodes = nodes.map((url: string) => url.trim().replace(/\/+$/, ""));
     for (const url of this.nodes) {

@@ -131,6 +131,12 @@ export function marshalFor<T extends object>(purpose: Purpose, type: Message<T>,
   return encode(type, message, 0, purpose);
 }
 
+/** Returns what a handler has returned as its reply, which may be nothing if the message has no fields. */
+export function returnedAs<T extends object>(type: Message<T>, value: unknown): Given<T> {
+  if (value === undefined && type.names.size > 0) throw new TypeError(`the handler returned nothing: return a ${type.name}, or declare Empty as its reply`);
+  return (value ?? (type.names.size > 0 ? value : {})) as Given<T>;
+}
+
 /** Is like marshal for a client's command or query, whose JSON fields the worker judges. */
 export function marshalInput<T extends object>(type: Message<T>, message: Given<T>): Uint8Array {
   return marshalFor("input", type, message);

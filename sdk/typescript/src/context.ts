@@ -229,6 +229,12 @@ export class Turn {
     return list.filter(({ name }) => !this.completed.has(name));
   }
 
+  isRunning(saga: string, label: string): boolean {
+    if (this.step.handler === "query") throw new TypeError("a query cannot ask whether a saga is running: keep a status in the state");
+    if (!this.task.saga_trees) return false; // World runs no sagas
+    return (this.step.sagas?.find((state) => state.saga === saga && state.label === label) ?? this.abort({ saga: { saga, label } })).running;
+  }
+
   private abort(need: Result["need"]): never {
     this.need ??= need;
     throw new Error("the handler needs data that the node has not sent, and will run again");

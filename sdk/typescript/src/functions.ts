@@ -4,7 +4,7 @@ import { marshalFor, received } from "./codec.js";
 import { refusalOf } from "./context.js";
 import { failure } from "./failure.js";
 import { type Address, EMPTY, type RawCall, type Result } from "./protocol.js";
-import type { Given, Message } from "./schema.js";
+import type { Given, Message, Returned } from "./schema.js";
 import { continueTrace } from "./tracing.js";
 
 // A node keeps no more of a reply, and a frame could not hold one of any size.
@@ -40,7 +40,7 @@ export interface SinkCall {
 export type NumberedCall = SinkCall & { readonly attempt: number; readonly unwanted: AbortSignal };
 
 /** The function that Sink.function takes. */
-export type SinkFunction<Q, R, C = SinkCall> = (call: C, request: Q) => Given<R> | PromiseLike<Given<R>>;
+export type SinkFunction<Q, R, C = SinkCall> = (call: C, request: Q) => Returned<R> | PromiseLike<Returned<R>>;
 export type RunCall = (call: RawCall, quiet?: boolean) => Promise<Result>;
 
 /** Returns the runner of a function. Its promises never fail. */
@@ -64,7 +64,7 @@ export function runnerOf<Q extends object, R extends object>(request: Message<Q>
       const run = () => continueTrace(traceparent, () => body(call, decoded));
       const value = await runAttempt({ timeoutMs, repeatable: rest.key_window !== undefined }, run);
       returned = true;
-      const data = marshalFor("result", reply, reply.names.size === 0 ? {} : value);
+      const data = marshalFor("result", reply, reply.names.size === 0 ? {} : (value as Given<R>));
       return data.length < MAX_REPLY ? { reply: data } : { reply: data.slice(0, MAX_REPLY), reply_size: data.length };
     } catch (error) {
       const decision = refusalOf(error);

@@ -18,9 +18,9 @@ export type { Answer, Command, CommandOptions, Kind, KindOptions, Pending, Query
 export { replace } from "./marks.js";
 export type { Rejection } from "./protocol.js";
 export { bigint, bool, bytes, choice, date, decimal, float, int, json, literal, nested, oneof, str, time, uuid } from "./schema.js";
-export type { Enum, Field, Given, Infer, Input, JsonValue, Message, NullableField, RequiredField, Variant } from "./schema.js";
+export type { Enum, Field, Given, Infer, Input, JsonValue, Message, NullableField, RequiredField, Returned, Variant } from "./schema.js";
 export { Runtime, exploreFailures, findBinary } from "./runtime.js";
-export type { ExploreOptions, RuntimeOptions, Started } from "./runtime.js";
+export type { ExploreOptions, RuntimeOptions, Started, WebhookOptions } from "./runtime.js";
 export { NoConnection, sendHttp } from "./sendhttp.js";
 export { gather, sleep, wait } from "./steps.js";
 export type { AnyRequest, ForeignCommand, Join, Next, Recovery, Request, RequestOptions, RequestResult, Step, StepQuery, Undo } from "./steps.js";

@@ -1,12 +1,13 @@
 /** Declares a kind: its state, its handlers and its options. */
 import { checkCatchUp } from "./checks.js";
-import { marshal, received } from "./codec.js";
+import { marshal, received, returnedAs } from "./codec.js";
 import { type Context, type EmitOptions, Journal, Reject, Table, pack, text } from "./context.js";
 import { checkCalendar } from "./cron.js";
 import { type NumberedCall, type RunCall, type SinkFunction, runnerOf } from "./functions.js";
 import { checkReply, checkReturned } from "./mistakes.js";
 import { EMPTY, type Packed, type RawAnswer, type Rejection } from "./protocol.js";
-import type { Given, Infer, Input, Message } from "./schema.js";
+import type { Given, Infer, Input, Message, Returned } from "./schema.js";
+import { checkSinkSettings } from "./settings.js";
 import type { StandardSchema } from "./standardschema.js";
 import { type AnyRequest, ForeignCommand, type Join, type NamedHandler, Next, type Recovery, type Request, type RequestOptions, type RequestResult, type Step, type StepQuery, type Undo, recordNext, recordUndo, requestTo, stepQuery } from "./steps.js";
 import { Validator } from "./validation.js";
@@ -194,7 +195,10 @@ export class Definition {
   handle<S, M, R>(key: string, handler: Handler<S, M, R>, argument: (data: Uint8Array, c: Context) => M, reply?: Message<object> | typeof recordNext, options: CommandOptions = {}): void {
     const lazy = new TypeError(`the handler of the ${key} must be a plain function: call other systems through a sink`);
     if (/Async|Generator/.test(handler.constructor.name)) throw lazy;
-    if (this.handlers.has(key)) throw new TypeError(`the kind ${this.name} already has a handler for the ${key}`);
+    if (this.handlers.has(key)) {
+      const advice = /^(command|event|query) /.test(key) ? "declare a second message for the other one" : "rename or remove one of them";
+      throw new TypeError(`the kind ${this.name} already has a handler for the ${key}: ${advice}`);
+    }
     this.handlers.set(key, (c, state, data) => {
       const value: unknown = handler(c, state as S, argument(data, c));
       if (value instanceof Promise) {
@@ -208,7 +212,7 @@ export class Definition {
       if (reply === this.state && step.handler === "command" && !options.returnsView && !result.delete && result.reply_later === undefined) {
         checkReply(this.state, value, state, stored);
       }
-      return !reply || (value === undefined && c.turn.result.reply_later !== undefined) ? undefined : marshal(reply, value as object);
+      return !reply || (value === undefined && c.turn.result.reply_later !== undefined) ? undefined : marshal(reply, returnedAs(reply, value));
     });
   }
 
@@ -259,9 +263,9 @@ export class Definition {
 export class Kind<S extends object> {
   constructor(readonly name: string, readonly state: Message<S>, private readonly definition: Definition) {}
 
-  /** Declares a command. The handler changes the state in place, and returns the reply. */
+  /** Declares a command. The handler changes the state in place, and returns the reply. For Empty, it can return nothing. */
   command<C extends object, R extends object, K = never>(
-    message: Message<C, K>, reply: Message<R>, handler: Handler<S, C, Given<R> | undefined>, options: CommandOptions = {},
+    message: Message<C, K>, reply: Message<R>, handler: Handler<S, C, Returned<R> | undefined>, options: CommandOptions = {},
   ): Command<S, C, R, K> {
     const d = this.definition;
     d.handle(`command ${message.name}`, handler, d.input("command", message, options.schema), reply, options);
@@ -327,6 +331,7 @@ export class Kind<S extends object> {
   sink<Q extends object, R extends object>(
     name: string, request: Message<Q>, reply: Message<R>, settings?: object, options: { acceptUnknownEnums?: boolean | undefined } = {},
   ): Sink<S, Q, R> {
+    checkSinkSettings(name, settings ?? {});
     const d = this.definition;
     const entry = { name, settings: settingsText(settings), request: d.use(request), reply: d.use(reply), accept_unknown_enums: options.acceptUnknownEnums || undefined };
     d.sinkDefaults?.apply(entry, settings);
@@ -455,8 +460,8 @@ export class Saga<S, C extends object, R extends object, K = never> extends Comm
   }
 
   /** Ends the saga with its reply. Nothing is undone afterwards, unless its parent has used ownUndos. */
-  finish(reply: Given<R>): Next {
-    return this.replyNow(reply, new Next({ action: "finish" }));
+  finish(reply: Returned<R>): Next {
+    return this.replyNow(returnedAs(this.reply, reply), new Next({ action: "finish" }));
   }
 
   /** Answers the caller now, and continues. Use it in a saga that takes longer than its caller can wait. */
@@ -471,6 +476,15 @@ export class Saga<S, C extends object, R extends object, K = never> extends Comm
     const { type, data = EMPTY } = c.turn.step.message;
     if (type !== this.message.name) throw new TypeError(`only the handlers of the saga ${this.message.name} can ask for its command`);
     return this.definition.accepted(this.message, data);
+  }
+
+  /**
+   * Reports whether the entity has such a saga that has begun, and is neither finished nor being undone. If so, cancel
+   * and signal do not reject the command with SAGA_NOT_RUNNING. The result does not reflect the calling handler's own
+   * signals. A query cannot call it.
+   */
+  running(c: Context, label = ""): boolean {
+    return c.turn.isRunning(this.message.name, text("the label", label));
   }
 
   /**

@@ -82,6 +82,8 @@ export interface Child extends Emitter<{ error: (error: Error) => void; close: (
   stdout: Socket;
   stderr: Socket;
   kill(): void;
+  ref(): void;
+  unref(): void;
 }
 
 export interface PromiseHooks {

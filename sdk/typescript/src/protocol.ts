@@ -46,6 +46,7 @@ export interface Step {
   answer?: RawAnswer & { rejection?: Partial<Rejection>; unknown?: boolean };
   requester?: Address;
   saga?: { step: string; inputs?: Packed[]; refusal?: Partial<Rejection>; results?: RawResult[] };
+  sagas?: { saga: string; label: string; running: boolean }[];
 }
 
 export interface RawResult {
@@ -63,6 +64,7 @@ export interface Task {
   state?: Uint8Array | undefined;
   pages?: Page[];
   steps: Step[];
+  saga_trees?: boolean;
 }
 
 export interface RawCall {
@@ -134,7 +136,7 @@ export interface Result {
   stack?: string;
   unencodable?: boolean;
   too_large?: Record<string, number>;
-  need?: { table: string; from: Uint8Array; keys?: Uint8Array[]; reverse?: true; to?: Uint8Array | undefined } | { pending: true };
+  need?: { table: string; from: Uint8Array; keys?: Uint8Array[]; reverse?: true; to?: Uint8Array | undefined } | { pending: true } | { saga: { saga: string; label: string } };
   state?: Uint8Array | undefined;
   reply?: Uint8Array | undefined;
   reply_size?: number;

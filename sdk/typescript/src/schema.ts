@@ -88,6 +88,9 @@ export type RequiredNames<F> = { [N in keyof F]: F[N] extends RequiredField<unkn
 /** Some fields of a message. One that is undefined counts as absent, also with exactOptionalPropertyTypes. */
 export type Given<T> = { [N in keyof T]?: T[N] | undefined };
 
+/** What a handler returns for the reply T. If that has no fields, it can return nothing. */
+export type Returned<T> = Given<T> | (keyof T extends never ? void : never);
+
 /** The fields that a caller gives for a message whose required fields are named K. */
 export type Input<T, K = never> = Given<T> & Pick<T, K & keyof T>;
 

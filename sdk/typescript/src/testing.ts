@@ -2,7 +2,7 @@
 import type { App } from "./app.js";
 import { Changes } from "./changes.js";
 import { exceededLimit } from "./checks.js";
-import { marshalFor, unmarshal } from "./codec.js";
+import { marshalFor, returnedAs, unmarshal } from "./codec.js";
 import { Journal, packInput, refusalOf } from "./context.js";
 import { elementsOf } from "./corrections.js";
 import { NotExecutedError, OutcomeUnknownError, RejectedError, WritError } from "./errors.js";
@@ -10,7 +10,7 @@ import { Heap } from "./heap.js";
 import { step as jsonStep } from "./jsonfield.js";
 import type { Command, Kind, Query, Sink } from "./kind.js";
 import { type Address, EMPTY, type Emission, type Packed, type RawAnswer, type Rejection, type Result, type Step, type Timer, compare, micros, succeeded } from "./protocol.js";
-import { type Given, type Input, type Message, textOf } from "./schema.js";
+import { type Input, type Message, type Returned, textOf } from "./schema.js";
 import { textProblem } from "./text.js";
 import { fieldOf } from "./values.js";
 
@@ -98,10 +98,10 @@ export class World {
   }
 
   /** Plays the external system behind a sink. The receiver declines a request by throwing Reject. */
-  answer<S, Q extends object, R extends object>(sink: Sink<S, Q, R>, receiver: (request: Q) => Given<R>): void {
+  answer<S, Q extends object, R extends object>(sink: Sink<S, Q, R>, receiver: (request: Q) => Returned<R>): void {
     this.sinks.set(`answer ${sink.name} ${sink.request.name}`, (data) => {
       try {
-        const reply = receiver(unmarshal(sink.request, data));
+        const reply = returnedAs(sink.reply, receiver(unmarshal(sink.request, data)));
         checkFits(sink.reply, reply, sink.acceptsUnknownEnums);
         return { status: 200, reply: { type: sink.reply.name, data: marshalFor("result", sink.reply, reply) } };
       } catch (error) {

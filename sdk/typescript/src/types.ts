@@ -16,8 +16,8 @@ export interface TokenOptions {
 
 /** How a client reaches the cluster. */
 export interface ClientOptions extends TokenOptions {
-  /** The URLs of the nodes' HTTP APIs, such as http://127.0.0.1:7401. */
-  nodes: readonly string[];
+  /** The URLs of the nodes' HTTP APIs, such as http://127.0.0.1:7401. Default: those in the environment variable WRIT_URL, separated by commas. */
+  nodes?: readonly string[] | undefined;
   /** Acts for this tenant instead of the token's own. */
   tenant?: string | undefined;
   /** How long a call is retried. Default: 60,000. */

@@ -156,7 +156,11 @@ const undecided = collect.recovery("undecided", (c, b, { reason }) => relabel.ca
 const done = collect.step("done", Box, (c, b, reply) => collect.finish(reply));
 collect.onUndone((c, b, { reason }) => b.notes.push(`undone ${reason}`));
 
-command(Decide, (c, b, cmd) => (cmd.n ? decided.signal(c, cmd, cmd.label) : collect.cancel(c, cmd.label)));
+command(Decide, (c, b, cmd) => {
+  if (cmd.n < 0) b.label = `${collect.running(c, cmd.label)} ${collect.running(c, "other")}`;
+  else if (cmd.n) decided.signal(c, cmd, cmd.label);
+  else collect.cancel(c, cmd.label);
+});
 
 const delegate = box.saga(app.message("Delegate", { box: str(1) }), Box, { deadlineMs: 3600000 });
 

@@ -392,7 +392,9 @@ def undone(c: Context, b: Box, why: writ.Rejection) -> None:
 
 @box.command
 def decide(c: Context, b: Box, cmd: Decide) -> Box:
-    if cmd.n:
+    if cmd.n < 0:
+        b.label = f"{collect.running(c, label=cmd.label)} {collect.running(c, label='other')}".lower()
+    elif cmd.n:
         decided.signal(c, cmd, label=cmd.label)
     else:
         collect.cancel(c, label=cmd.label)

@@ -116,3 +116,12 @@ test("a catalog outlasts the hop limit", async () => {
     await runtime.close();
   }
 });
+
+test("a refund arrives by webhook", async () => {
+  await using runtime = await Runtime.start(app);
+  // [START webhook]
+  const body = { type: "charge.refunded", customer: "ann", data: { amount_minor: 500 } };
+  await runtime.webhook("processor-hooks", body, { id: "evt_1" });
+  // [END webhook]
+  assert.equal((await runtime.get(subscriptions, "ann")).paid_minor, -500);
+});

@@ -35,3 +35,16 @@ test("only small claims are paid without approval", async () => {
     await runtime.close();
   }
 });
+
+test("a denial withdraws a payment that waits", async () => {
+  await using runtime = await Runtime.start(app, { sinkFunctions: true });
+  await openBank(runtime);
+  const release = await runtime.hold(bank);
+  await runtime.call(claim, "r1", { account: "ann", cents: 1000 });
+  await runtime.advance(73 * HOUR);
+  await runtime.call(decide, "r1", { approved: false });
+  await runtime.quiesce();
+  await release();
+  await runtime.finishSagas();
+  assert.deepEqual([(await runtime.get(refunds, "r1")).status, paid], ["denied", 0]);
+});

@@ -39,16 +39,18 @@ const review = claim.step("review", Budget, (c, refund) => {
 });
 
 export const decide = refunds.command(Decide, Refund, (c, refund, cmd) => {
-  if (refund.status !== "waiting") throw new Reject("NOT_WAITING", "the refund needs no decision");
-  refund.status = "decided";
-  decided.signal(c, cmd);
+  if (!cmd.approved && claim.running(c)) {
+    claim.cancel(c); // unlike a signal, this withdraws a payment that waits for the bank
+  } else if (cmd.approved && refund.status === "waiting") {
+    refund.status = "decided";
+    decided.signal(c, cmd);
+  } else {
+    throw new Reject("NOT_WAITING", "the refund needs no decision");
+  }
   return refund;
 });
 
-const decided = claim.step("decided", Decide, (c, refund, { approved }) => {
-  if (!approved) throw new Reject("NOT_APPROVED");
-  return bank.call(c.id, claim.command(c), { irreversible: true }).next(paid);
-});
+const decided = claim.step("decided", Decide, (c) => bank.call(c.id, claim.command(c), { irreversible: true }).next(paid));
 // [END wait]
 
 // [START recovery]
