@@ -73,7 +73,14 @@ func members() entity.Definer {
 	// [START options]
 	k := Members.Kind(entity.PurgeDeleted(), entity.ExpireIdle(400*24*time.Hour))
 	// [END options]
-	Join.Handle(k, func(_ *entity.Context, s *v1.Member, _ *v1.Join) (*v1.Member, error) { return s, nil })
+	// [START create]
+	Join.Handle(k, func(c *entity.Context, s *v1.Member, _ *v1.Join) (*v1.Member, error) {
+		if c.Exists() {
+			return nil, c.Reject(entity.AlreadyExists, "MEMBER_EXISTS", "this member has joined already")
+		}
+		return s, nil
+	})
+	// [END create]
 
 	// [START event]
 	// In the definition of Members:

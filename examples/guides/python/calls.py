@@ -29,12 +29,27 @@ except writ.NotExecutedError as error:
     print("not executed:", error)
 # [END errors]
 
+# [START many]
+events = [("event-1", "c2", 1), ("event-2", "c3", 2), ("event-3", "c4", 500)]
+items = [(cart_id, Add(count), event_id) for event_id, cart_id, count in events]  # id, message, key
+try:
+    replies = client.call_many(add, items)
+except writ.BatchError as error:  # the other commands were executed
+    for i, failure in error.errors.items():
+        print("failed:", items[i][0], failure.reason)
+# [END many]
+
 client.call(wish, "ann", Wish("tea", 1), key="wish-1")
 # [START read]
 member = client.get(members, "ann")
 page = client.ask(list_wishes, "ann", ListWishes())
 print("points:", member.points, "wishes:", len(page.wishes))
 # [END read]
+
+# [START find]
+if client.find(members, "nobody") is None:
+    print("no such member")
+# [END find]
 
 # [START untyped]
 outcome = client.submit("account", "carol", "Deposit", {"amount_minor": 500, "currency": "EUR"}, key="order-1")

@@ -64,9 +64,15 @@ members = app.kind("member", Member, purge_deleted=True, expire_idle=timedelta(d
 # [END options]
 
 
+# [START create]
 @members.command
 def join(c: writ.Context, s: Member, cmd: Join) -> Member:
+    if c.exists:
+        raise writ.Reject("MEMBER_EXISTS", "this member has joined already", code=writ.Code.ALREADY_EXISTS)
     return s
+
+
+# [END create]
 
 
 # [START event]

@@ -36,7 +36,7 @@ func run(ctx context.Context) error {
 	// [END call]
 
 	overfill(ctx, cl)
-	return errors.Join(read(ctx, cl), deposit(ctx, cl), pay(ctx, cl), sell(ctx, cl))
+	return errors.Join(addMany(ctx, cl), read(ctx, cl), find(ctx, cl), deposit(ctx, cl), pay(ctx, cl), sell(ctx, cl))
 }
 
 func overfill(ctx context.Context, cl *client.Client) {
@@ -56,6 +56,44 @@ func overfill(ctx context.Context, cl *client.Client) {
 		fmt.Println("not executed:", err)
 	}
 	// [END errors]
+}
+
+func addMany(ctx context.Context, cl *client.Client) error {
+	// [START many]
+	events := []struct {
+		id, cart string
+		count    int64
+	}{{"event-1", "c2", 1}, {"event-2", "c3", 2}, {"event-3", "c4", 500}}
+
+	stream := cl.Stream(ctx, 256) // at most 256 commands are in progress
+	defer stream.Close()          // this waits for their results
+	for _, e := range events {
+		done := func(_ *client.Outcome, err error) {
+			if rejected, ok := errors.AsType[*client.RejectedError](err); ok {
+				fmt.Println("failed:", e.cart, rejected.Reason)
+			} else if err != nil {
+				fmt.Println("failed:", e.cart, err)
+			}
+		}
+		if err := stream.Submit("cart", e.cart, e.id, &v1.Add{Count: e.count}, client.SubmitOptions{}, done); err != nil {
+			return err
+		}
+	}
+	// [END many]
+	return nil
+}
+
+func find(ctx context.Context, cl *client.Client) error {
+	// [START find]
+	_, found, err := client.Find(ctx, cl, guides.Members, "nobody")
+	if err != nil {
+		return err
+	}
+	if !found {
+		fmt.Println("no such member")
+	}
+	// [END find]
+	return nil
 }
 
 func read(ctx context.Context, cl *client.Client) error {

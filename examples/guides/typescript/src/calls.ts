@@ -3,7 +3,7 @@ import { add, listWishes, members, wish } from "./carts.js";
 import { orders, pay, place } from "./orders.js";
 import { sales, sell, tills } from "./tills.js";
 // [START call]
-import { Client, NotExecutedError, OutcomeUnknownError, RejectedError } from "./writ/index.js";
+import { BatchError, Client, NotExecutedError, OutcomeUnknownError, RejectedError } from "./writ/index.js";
 
 const client = new Client({ nodes: ["http://127.0.0.1:7401", "http://127.0.0.1:7411", "http://127.0.0.1:7421"] });
 
@@ -25,12 +25,31 @@ try {
 }
 // [END errors]
 
+// [START many]
+const items = [
+  { id: "c2", fields: { count: 1 }, key: "event-1" },
+  { id: "c3", fields: { count: 2 }, key: "event-2" },
+  { id: "c4", fields: { count: 500 }, key: "event-3" },
+];
+try {
+  await client.callMany(add, items);
+} catch (error) {
+  if (!(error instanceof BatchError)) throw error;
+  // The other commands were executed.
+  for (const [i, failure] of error.errors) console.log("failed:", items[i].id, failure.reason);
+}
+// [END many]
+
 await client.call(wish, "ann", { product: "tea", count: 1 }, { key: "wish-1" });
 // [START read]
 const member = await client.get(members, "ann");
 const page = await client.ask(listWishes, "ann", {});
 console.log("points:", member.points, "wishes:", page.wishes.length);
 // [END read]
+
+// [START find]
+if ((await client.find(members, "nobody")) === undefined) console.log("no such member");
+// [END find]
 
 // [START untyped]
 const fields = { amount_minor: 500, currency: "EUR" };

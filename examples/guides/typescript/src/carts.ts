@@ -26,7 +26,12 @@ const Grant = app.message("Grant", { points: int(1) });
 export const members = app.kind("member", Member, { purgeDeleted: true, expireIdleMs: 400 * 86400 * 1000 });
 // [END options]
 
-export const join = members.command(Join, Member, (c, s) => s);
+// [START create]
+export const join = members.command(Join, Member, (c, s) => {
+  if (c.exists) throw new Reject("MEMBER_EXISTS", "this member has joined already", { code: "ALREADY_EXISTS" });
+  return s;
+});
+// [END create]
 
 // [START event]
 const Earned = app.message("Earned", { points: int(1) });
