@@ -17,6 +17,7 @@ const (
 	snapshotInstalled  = "a snapshot is installed"
 	replicaReturned    = "a replica has returned after I/O errors"
 	replicaReplaced    = "a failing replica is replaced"
+	batchedExecuted    = "a command of a batch is executed"
 	keyCancelled       = "a key is cancelled"
 	deadlinePassed     = "a reply has reached its deadline"
 	entityExpired      = "an entity has expired"
@@ -65,7 +66,7 @@ func rareEvents() []string {
 		requestHeldBack, orphanReleased, directCallPassedOn, lateReplyTaken, ledgerMoved,
 		keyReused, snapshotInstalled, requestExpired, sagaCompleted, sagaUndone, sagaContinued, sagaRetried, childUndone, sagaKeyRefused, callLeftNoLane,
 		replicaReturned, replicaReplaced, longCallChecked, largeMessagePassed, replyTooLarge, functionStopped, callGivenUp,
-		timelineRemoved, oldTimelineRemoved,
+		timelineRemoved, oldTimelineRemoved, batchedExecuted,
 		"a timer is parked", "a read model is STUCK", "a read model is INCOMPLETE", "a command is unknown", "kills that lose writes",
 	}
 	for _, point := range faults.LeftToCombined() {

@@ -17,6 +17,7 @@ func allFeatures(a *application) []feature {
 		a,                 // the generated kinds, with their workers, sink, source and jobs
 		newTotals(a),      // read models and their rebuilds
 		newApprovals(),    // deferred replies that wait for a command, a tenant's limits
+		&batches{},        // many commands in one HTTP request
 		newShipments(a.w), // deadlines of requests, and calls that cannot be repeated
 		newSagas(a.w),     // generated sagas, with requests to entities and to a sink
 		a.agents,          // long calls, large messages and stopped functions
