@@ -124,7 +124,8 @@ func (b *batch) split(body []byte) ([]gateway.BatchCommand, error) {
 		if len(bytes.TrimSpace(text)) == 0 {
 			continue
 		}
-		if count++; count <= maxBatchCommands {
+		count++
+		if count <= maxBatchCommands {
 			commands = append(commands, &batched{batch: b, number: number, text: text})
 		}
 	}

@@ -194,7 +194,8 @@ func (a *API) resolve(e envelope, rt route, parts []string) (*call, error) {
 		}
 	}
 	if err != nil {
-		if c = a.removed(e, rt, parts, err); c == nil {
+		c = a.removed(e, rt, parts, err)
+		if c == nil {
 			return nil, err
 		}
 	}
