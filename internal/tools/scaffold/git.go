@@ -91,7 +91,8 @@ func fetch(ctx context.Context, url, revision string) (source, error) {
 	if !ok {
 		return source{}, fmt.Errorf("--writ: %q is not a repository of Writ", url)
 	}
-	if s.repository = repositoryAt(url); s.repository == nil {
+	s.repository = repositoryAt(url)
+	if s.repository == nil {
 		return s, nil
 	}
 	if !releaseTag.MatchString(revision) { // "go mod tidy" turns a commit into a version
