@@ -478,3 +478,31 @@ func TestConflictIsUnknownOnlyAfterAnAttemptInDoubt(t *testing.T) {
 		}
 	}
 }
+
+// Receivers that hang can take all the slots for retries. A lane that then waits must not be reported as delayed.
+func TestARetryThatWaitsForASlotIsItsReceiversFault(t *testing.T) {
+	t.Parallel()
+	for _, many := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			r, rows := newRig(t, 1, format.Max), posted("x")
+			r.promise.ReceiverByID = many
+			r.send = func(*connectors.Event) connectors.Result { return connectors.Trouble.Because("no answer") }
+			r.define(`{"concurrency": 1, "fake": {}}`)
+			first := r.set.begin(nil, rows).Attempt
+			first.Send(t.Context())
+			ledger := first.End(nil).Ledger
+			first.Release()
+			<-time.After(time.Minute)
+
+			other := posted("y")
+			other[0].Destination.Id = "other"
+			defer r.set.begin(nil, other).Attempt.Release()
+			turn := r.set.begin(ledger, rows).Turn
+			turn.Wait(t.Context())
+			step := r.set.Next(Lane{Ledger: ledger, Rows: rows, Turn: turn})
+			if step.Trouble == nil || DueOf(step.Trouble).Postponed != many {
+				t.Errorf("with many receivers: %t, the lane gets %+v: %v", many, DueOf(step.Trouble), step.Trouble)
+			}
+		})
+	}
+}
