@@ -277,11 +277,18 @@ func (r *csvReader) next() (fileObject, error) {
 		for i, cell := range cells {
 			cells[i] = strings.TrimSpace(cell)
 		}
-		if strings.Join(cells, "") == "" || slices.EqualFunc(cells, r.names, func(cell, name string) bool { return bareName(cell) == name }) {
+		if strings.Join(cells, "") == "" || slices.Equal(cells, r.header) {
 			continue
 		}
 		line, _ := r.rows.FieldPos(0)
 		o := fileObject{line: r.headerLine + line}
+		if slices.EqualFunc(cells, r.names, func(cell, name string) bool { return bareName(cell) == name }) {
+			if len(cells) > 1 {
+				continue
+			}
+			// A single cell may as well be data, such as the country ID under the header id.
+			return o, headerError("line %d, %.40q, may be a second header: delete it if it is one, and otherwise rename the column", o.line, cells[0])
+		}
 		if r.isHeader(cells) { // it ends the reading, because the later rows would be misread
 			return o, headerError("line %d is a second header, with other columns or another order than the first: send each part as a file of its own", o.line)
 		}

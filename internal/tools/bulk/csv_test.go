@@ -126,6 +126,15 @@ func TestSecondHeadersAreNeverCommands(t *testing.T) {
 	}
 }
 
+func TestAnIDThatResemblesItsHeaderIsNotSkipped(t *testing.T) {
+	t.Parallel()
+	layout := layoutFor(&accountv1.Deposit{})
+	layout.Key = "k"
+	if got := readCSV(t, layout, "id\nDE\nid\nID\nUS"); !strings.HasPrefix(got, `2 DE k|the CSV file: line 4, "ID", may be a second header`) {
+		t.Errorf("got %s", got)
+	}
+}
+
 func TestCSVAsDatabasesWriteIt(t *testing.T) {
 	t.Parallel()
 	for cell := range strings.SplitSeq("1970-01-01 00:01:00+00|1970-01-01 01:01:00+01|1970-01-01 05:31:00+0530|1969-12-31 19:01:00 -05:00|"+
