@@ -2,7 +2,9 @@ package cli
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"os"
 	"runtime"
 	"runtime/debug"
 
@@ -15,6 +17,10 @@ type versionCommand struct{}
 
 // Run implements the subcommand.
 func (versionCommand) Run(std streams) error {
+	// An earlier chart's guard runs this subcommand, and would otherwise pass without having checked anything.
+	if os.Getenv("WRIT_HELM_GUARD") != "" {
+		return errors.New("the guard of an earlier Helm chart cannot check this image: upgrade the chart together with the image")
+	}
 	_, err := fmt.Fprintln(std.out, versionText())
 	return err
 }
