@@ -62,6 +62,30 @@ func TestRuntimes(t *testing.T) {
 	}
 }
 
+// TestRecipes runs the tests of examples/recipes, which take a billing system through its whole flow.
+func TestRecipes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("SKIP: slow, and needs Python and Node.js")
+	}
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for language, run := range map[string][2]string{
+		"python": {"python/bin/python", `PYTHONPATH=sdk/python "$0" -B -m unittest discover examples/recipes/python`},
+		"typescript": {"tsc", `
+			cp -R examples/recipes/typescript/. "$1"
+			cp -R sdk/typescript/src "$1/src/writ"
+			"$0" -p "$1"
+			node "$1/dist/billing.test.js"`},
+	} {
+		t.Run(language, func(t *testing.T) {
+			args := []string{"bash", "-euc", run[1], tool(t, run[0]), t.TempDir()}
+			processtest.Run(t, process.Command{Args: args, Dir: "../..", Env: []string{"WRIT_BINARY=" + self}})
+		})
+	}
+}
+
 // tool returns the path of something in bin/ or on the PATH, or skips the test.
 func tool(t *testing.T, name string) string {
 	t.Helper()
