@@ -1,6 +1,7 @@
 package entitytest
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -34,9 +35,14 @@ type network struct {
 
 	mu sync.Mutex
 	// decided holds the commands whose outcomes are stored under an idempotency key.
-	decided []*nodev1.ForwardRequest
+	decided []decidedCommand
 	// postponed holds the lanes whose last delivery the destination's handler put off with entity.NotYet.
 	postponed map[persistence.LaneName]notYet
+}
+
+type decidedCommand struct {
+	*nodev1.ForwardRequest
+	sentAt time.Time
 }
 
 type notYet struct {
@@ -114,11 +120,12 @@ func (n *network) Route(ctx context.Context, req *nodev1.ForwardRequest) (*nodev
 			res, err := at.runtime.ReadStale(0, req.GetTenant(), read)
 			return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Read{Read: res}}, err
 		}
+		sentAt := time.Now()
 		res, err := at.runtime.Forward(ctx, req)
 		if err == nil && submit != nil && at.deduplicates(submit) {
 			n.mu.Lock()
 			defer n.mu.Unlock()
-			n.decided = append(n.decided, req)
+			n.decided = append(n.decided, decidedCommand{req, sentAt})
 		}
 		return res, err
 	})
@@ -131,6 +138,16 @@ func (n *node) deduplicates(req *writv1.SubmitRequest) bool {
 	}
 	h := def.Command(string(req.GetCommand().MessageName()))
 	return h != nil && !h.AtLeastOnce
+}
+
+// recognizes reports whether a repetition of a command must have no effect. One without a time of issue, such as a
+// webhook's, is new once its window has passed.
+func (n *node) recognizes(c decidedCommand) bool {
+	req := c.GetSubmit()
+	if !n.deduplicates(req) {
+		return false
+	}
+	return req.GetIssuedAt() != nil || time.Since(c.sentAt) < cmp.Or(n.registry.Kind(req.GetEntity().GetKind()).Window(), defaultWindow)
 }
 
 // DeliverBatch implements actors.Transport. It schedules each lane separately.
@@ -210,7 +227,7 @@ func (n *network) forget(lane persistence.LaneName) {
 	delete(n.postponed, lane)
 }
 
-func (n *network) commands() []*nodev1.ForwardRequest {
+func (n *network) commands() []decidedCommand {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.decided

@@ -273,9 +273,9 @@ func (w *World) Redeliver() {
 		w.must(err)
 	}
 	for _, req := range w.network.commands() {
-		if n.deduplicates(req.GetSubmit()) {
+		if n.recognizes(req) {
 			// An error such as EXPIRED is fine. Only a change of data fails the test.
-			_, _ = n.runtime.Forward(w.t.Context(), req)
+			_, _ = n.runtime.Forward(w.t.Context(), req.ForwardRequest)
 		}
 	}
 	if after := w.changes(); after != before {

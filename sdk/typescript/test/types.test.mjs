@@ -26,7 +26,7 @@ assert.throws(() => world.call(pay, "id", { total: "1" }), /by.*required/);
 assert.throws(() => world.call(pay, "id", { ...valid, plans: new Map([["k", "b"]]) }), /must be one of a/);
 
 function manifest(names, options) {
-  const app = new App("a.v1", { emitsTo: names }), settings = { http: Object.fromEntries(names.map((name) => [name, 0])) };
+  const app = new App("a.v1", { emitsTo: names }), settings = { custom: Object.fromEntries(names.map((name) => [name, 0])) };
   const M = app.message("M", { value: literal(1, names, { default: "a" }) });
   for (const kind of names.map((name) => app.kind(name, M))) {
     kind.command(M, M, (_, state) => state, { ...options, sources: names, routes: names.map((name) => new Source("s", settings).route(name, settings)) });
