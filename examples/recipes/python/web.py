@@ -12,17 +12,15 @@ from pydantic import BaseModel
 api = FastAPI()
 
 
-# [START client]
+# [START stream]
 @functools.cache
 def get_client() -> writ.AsyncClient:
     return writ.AsyncClient()  # it finds the nodes in WRIT_URL
 
 
 type Client = Annotated[writ.AsyncClient, Depends(get_client)]
-# [END client]
 
 
-# [START stream]
 class Event(BaseModel):
     id: str
     at: datetime
