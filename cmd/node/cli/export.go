@@ -124,10 +124,14 @@ func (c *exportCommand) fromCluster(ctx context.Context, std streams, cluster *a
 		return nil, err
 	}
 	cluster.Answered()
+	countStored := func(ctx context.Context, kind string) (*nodev1.KindStorage, error) {
+		res, err := nodev1.NewTenantServiceClient(cluster.Conn(adminclient.HasShards)).CountStored(ctx, &nodev1.CountStoredRequest{Kind: kind})
+		return res.GetKinds()[kind], err
+	}
 	for _, kind := range removedKinds(std.err, schemas.History(), sel) {
 		// A token that may not count has to assume that entities remain.
-		res, err := nodev1.NewTenantServiceClient(cluster.Conn(adminclient.HasShards)).CountStored(ctx, &nodev1.CountStoredRequest{Kind: kind})
-		if err != nil || proto.Size(res.GetKinds()[kind]) > 0 {
+		counted, err := countStored(ctx, kind)
+		if err != nil || proto.Size(counted) > 0 {
 			gaps = append(gaps, fmt.Sprintf("kind %s was removed, so only an export of a backup with --from has what it still stores", oneLine(kind)))
 		}
 	}
@@ -135,7 +139,7 @@ func (c *exportCommand) fromCluster(ctx context.Context, std streams, cluster *a
 		return nil, err
 	}
 	w.Types = func(kind string) stored.Types { return schemas.Of(kind).Stored() }
-	return gaps, export.FromCluster(ctx, export.Cluster{Client: cl, Schemas: kinds, Timeout: c.Timeout}, sel, w)
+	return gaps, export.FromCluster(ctx, export.Cluster{Client: cl, Schemas: kinds, CountStored: countStored, Timeout: c.Timeout}, sel, w)
 }
 
 // currentKinds returns the cluster's kinds and their types, from a node that knows all deploys. Without such a node it

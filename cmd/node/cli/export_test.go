@@ -105,3 +105,19 @@ func testExportOfAClusterAndOfItsBackup(t *testing.T) {
 	call(t, "export", "--kind", "til", "--addr", c.Addresses("n1").GRPC).says(t, 1, `no kind "til"`)
 	call(t, "export", "--at", "2026-03-01T14:30:00Z").says(t, 2, "add --from")
 }
+
+// An export of more than a page stops looking for tables if the kind has none, but finds a single one.
+func TestExportFindsARareTable(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) { //nolint:thelper // the test itself
+		c := operate(t, 1, exportKinds, twoShards)
+		for i := range 1010 {
+			entitytest.Call(t, c.Client(), exportAdd(), fmt.Sprint(i), &tally{})
+		}
+		for n, want := range []string{"exported 1011 states, 0 table entries", "exported 1011 states, 1 table entry"} {
+			entitytest.Call(t, c.Client(), exportAdd(), "the last", &tally{Value: int64(n)})
+			if res := c.writ("export", "--kind", "till", "--states", "--tables"); !strings.Contains(res.err, want) {
+				t.Errorf("want %q: %s", want, res.err)
+			}
+		}
+	})
+}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -33,6 +34,8 @@ type Cluster struct {
 	Client *client.Client
 	// Schemas describes the cluster's kinds, by name.
 	Schemas map[string]*nodev1.KindSchema
+	// CountStored counts the stored data of all tenants.
+	CountStored func(ctx context.Context, kind string) (*nodev1.KindStorage, error)
 	// Timeout bounds the retries of each call.
 	Timeout time.Duration
 }
@@ -110,6 +113,14 @@ func (r *clusterReader) send(ctx context.Context, l Line, m proto.Message) error
 }
 
 func (r *clusterReader) kind(ctx context.Context, kind string) error {
+	ctx, stop := context.WithCancel(ctx)
+	var counting sync.WaitGroup
+	defer counting.Wait()
+	defer stop()
+	// Asking each entity for its tables takes most of the time, so stop asking once the kind is known to have none. The
+	// export does not wait for that count, because other tenants may have far more entities.
+	var noTables atomic.Bool
+	count := sync.OnceFunc(func() { counting.Go(func() { noTables.Store(r.hasNoTables(ctx, kind)) }) })
 	for token, more := "", true; more; more = token != "" {
 		call, cancel := context.WithTimeout(ctx, r.Timeout)
 		page, err := client.ListPage(call, r.Client, entity.Name[proto.Message](kind),
@@ -118,11 +129,14 @@ func (r *clusterReader) kind(ctx context.Context, kind string) error {
 		if err != nil {
 			return err
 		}
+		if r.sel.Tables && page.Next != "" {
+			count()
+		}
 		readers, ctx := errgroup.WithContext(ctx)
 		readers.SetLimit(maxReaders)
 		for _, e := range page.Entities {
 			readers.Go(func() error {
-				if err := r.entity(ctx, Line{Tenant: r.sel.Tenant, Kind: kind, ID: e.ID}, e); err != nil {
+				if err := r.entity(ctx, Line{Tenant: r.sel.Tenant, Kind: kind, ID: e.ID}, e, r.sel.Tables && !noTables.Load()); err != nil {
 					return fmt.Errorf("entity %q: %w", e.ID, err)
 				}
 				return nil
@@ -140,6 +154,12 @@ func (r *clusterReader) kind(ctx context.Context, kind string) error {
 	return nil
 }
 
+// hasNoTables reports whether no entity of a kind has a table. An error is no evidence.
+func (r *clusterReader) hasNoTables(ctx context.Context, kind string) bool {
+	counted, err := r.CountStored(ctx, kind)
+	return err == nil && len(counted.GetStates()) > 0 && len(counted.GetTables()) == 0
+}
+
 // count returns the number of entities of some kinds, which the nodes know without reading them. It returns 0 after
 // an error, because the export can go on without that number.
 func (r *clusterReader) count(ctx context.Context, kinds []string) (total int) {
@@ -155,7 +175,7 @@ func (r *clusterReader) count(ctx context.Context, kinds []string) (total int) {
 	return total
 }
 
-func (r *clusterReader) entity(ctx context.Context, name Line, e client.Entity[proto.Message]) error {
+func (r *clusterReader) entity(ctx context.Context, name Line, e client.Entity[proto.Message], tables bool) error {
 	if r.sel.States {
 		l := name
 		l.Part, l.Version = PartState, e.Version
@@ -163,7 +183,7 @@ func (r *clusterReader) entity(ctx context.Context, name Line, e client.Entity[p
 			return err
 		}
 	}
-	if r.sel.Tables {
+	if tables {
 		if err := r.tables(ctx, name); err != nil {
 			return err
 		}
