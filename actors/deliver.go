@@ -133,11 +133,10 @@ type sinkGrant struct{ call *admission.Call }
 
 // awaitSinkMemory reserves the memory in which a sink's call encodes a delivery's events. The delivery is routed
 // once it has that memory, so no activation is started for it before.
-func (s *shardActor) awaitSinkMemory(call *admission.Call) {
+func (s *shardActor) awaitSinkMemory(call *admission.Call, bytes int64) {
 	system, self := s.rt.system, s.shard.shardActor
 	s.forSinks[call] = struct{}{}
-	call.Loan = s.rt.node.Memory().RequestForSink(call.Ref, activation.WorkBytes(call.Size),
-		func(*admission.Loan) { system.Send(self, sinkGrant{call}) })
+	call.Loan = s.rt.node.Memory().RequestForSink(call.Ref, bytes, func(*admission.Loan) { system.Send(self, sinkGrant{call}) })
 }
 
 // onSinkGrant routes a delivery, unless the end of a term has answered it.

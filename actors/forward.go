@@ -46,6 +46,7 @@ func (r *Runtime) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 		err = model.Errorf(model.Invalid, "the request carries no call")
 	}
 	if err != nil {
+		c.Loan.Return()
 		answer, err := r.node.RecallRemoved(req, err)
 		if err != nil {
 			r.cfg.Metrics.Add(Refused, string(model.ReasonOf(err)), 1)
@@ -81,6 +82,7 @@ func (r *Runtime) enter(ctx context.Context, number uint32, c *admission.Call) (
 	c.Metrics, c.Reply = r.cfg.Metrics, make(chan admission.Answer, 1)
 	s, err := r.route(number, c)
 	if err != nil {
+		c.Loan.Return()
 		r.cfg.Metrics.Add(Refused, string(model.ReasonOf(err)), 1)
 		return nil, err
 	}

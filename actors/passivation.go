@@ -58,7 +58,7 @@ func (s *shardActor) excess() int64 {
 	return heapBytes(int64(len(s.entries)-s.busy), s.shard.States.Load()-s.busyBytes) - limit
 }
 
-// heapBytes estimates the memory of idle activations, given their number and the encoded size of their states.
+// heapBytes estimates the memory of idle activations, given their number and the weight of their states.
 func heapBytes(activations, states int64) int64 {
 	return activations*activationBytes + activation.StateFactor*states
 }

@@ -234,6 +234,16 @@ func (r *Runtime) ReserveForSearch(ctx context.Context, tenant string, size int6
 	return loan.Return, nil
 }
 
+// ReserveForJSON waits until there is memory for converting messages of an entity or a kind from or to JSON. The caller
+// must call release. The only error is that of ctx.
+func (r *Runtime) ReserveForJSON(ctx context.Context, owner model.Ref, bytes int64) (release func(), err error) {
+	loan := r.node.Memory().JSON().Await(ctx, owner, bytes)
+	if loan == nil {
+		return nil, ctx.Err()
+	}
+	return loan.Return, nil
+}
+
 // MemoryWaits returns the number of entities, reads and calls to sinks that wait for memory, and the longest of their waits.
 func (r *Runtime) MemoryWaits() (waiting int, longest time.Duration) {
 	return r.node.Memory().Waiting()

@@ -291,7 +291,7 @@ func (s *shardActor) admit(c actor.Context, now time.Time, call *admission.Call)
 	call.Class = activation.ClassOf(call)
 	delivery, isEvent := call.Work.(*activation.Delivery)
 	if isEvent && !delivery.IsPoll() && call.Loan == nil && s.rt.cfg.Registry.Kind(call.Ref.Kind) == nil {
-		s.awaitSinkMemory(call)
+		s.awaitSinkMemory(call, activation.WorkBytes(call.Size)+delivery.JSONBytes)
 		return nil
 	}
 	e := s.entries[call.Ref]

@@ -139,10 +139,11 @@ func (k *sink) membersOf(row *recordv1.Row, m protoreflect.Message, raw []byte) 
 	if _, unknown := model.DropReserved(m.Interface()); unknown {
 		return nil, false
 	}
+	message := m.Interface()
 	if row.GetZeros() != nil {
-		fieldtype.PlainDecimals(m)
+		message = fieldtype.PlainDecimals(message)
 	}
-	text, err := k.encode(m.Interface(), foreign, nil)
+	text, err := k.encode(message, foreign, nil)
 	if err == nil {
 		err = json.Unmarshal(text, &members)
 	}

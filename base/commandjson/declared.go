@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
-	"math"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -39,11 +38,9 @@ func Marshal(options protojson.MarshalOptions, m proto.Message) ([]byte, error) 
 	if err != nil || m == nil || !fieldtype.MayHaveJSON(m.ProtoReflect().Descriptor()) {
 		return text, err
 	}
-	v, err := parse(text, math.MaxInt) // protobuf has limited the nesting
-	if err == nil && convert(options.Resolver, v, m.ProtoReflect().Descriptor(), unquote) {
-		text = v.Raw
-	}
-	return text, err
+	v := &Value{Raw: text, closed: true}
+	convert(options.Resolver, v, m.ProtoReflect().Descriptor(), unquote)
+	return v.Raw, nil
 }
 
 // quote turns a value into the string that its field stores, and reports whether that was needed.
@@ -73,6 +70,7 @@ func convert(types Types, v *Value, message protoreflect.MessageDescriptor, chan
 	if types == nil {
 		types = protoregistry.GlobalTypes
 	}
+	defer v.open()()
 	if url := v.Get("@type"); url != nil && message.FullName() == "google.protobuf.Any" {
 		if packed, err := types.FindMessageByURL(url.Text); err == nil {
 			message = packed.Descriptor()
@@ -93,6 +91,7 @@ func convert(types Types, v *Value, message protoreflect.MessageDescriptor, chan
 		case field == nil:
 			return false
 		case field.Cardinality() == protoreflect.Repeated:
+			defer member.open()()
 			return member.rewrite(element)
 		}
 		return element(0, member)

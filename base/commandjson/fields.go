@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/known/anypb"
@@ -84,7 +85,9 @@ func Command(m Types, typeName string, v *Value) (*anypb.Any, error) {
 	if err := checkFields(m, v, mt.Descriptor()); err != nil {
 		return nil, err
 	}
-	read := protojson.UnmarshalOptions{Resolver: m, DiscardUnknown: ignoreUnknown}
+	// Without proto2 there are hardly any required fields, and the node that executes the command looks for them too.
+	partial := mt.Descriptor().Syntax() == protoreflect.Proto3
+	read := protojson.UnmarshalOptions{Resolver: m, DiscardUnknown: ignoreUnknown, AllowPartial: partial}
 	packed := &anypb.Any{}
 	if url != nil {
 		err = unmarshal(read, v.Raw, packed, mt.Descriptor())
@@ -92,7 +95,7 @@ func Command(m Types, typeName string, v *Value) (*anypb.Any, error) {
 	} else {
 		command := mt.New().Interface()
 		if err = Unmarshal(read, v.Raw, command); err == nil {
-			err = packed.MarshalFrom(command)
+			err = anypb.MarshalFrom(packed, command, proto.MarshalOptions{Deterministic: true, AllowPartial: true})
 		}
 	}
 	if err != nil {
@@ -171,7 +174,7 @@ func fieldNames(message protoreflect.MessageDescriptor) string {
 
 func checkField(m Types, v *Value, field protoreflect.FieldDescriptor) error {
 	check := func(v *Value) error {
-		if v.Sort == Number && fieldtype.Of(field).IsDecimal() {
+		if v.Sort == Number && fieldtype.Element(field).Kind() == protoreflect.StringKind && fieldtype.Of(field).IsDecimal() {
 			return nil
 		}
 		err := checkValue(m, v, fieldtype.Element(field))

@@ -22,6 +22,8 @@ type Value struct {
 	// Text is the content of a string, or the digits of a number.
 	Text string
 	Sort Sort
+	// closed is set if the value may have members that have not been parsed.
+	closed bool
 }
 
 // Sort is the JSON type of a value.
@@ -59,7 +61,7 @@ func Parse(text []byte) (*Value, error) {
 
 // ParseAny is Parse for a value of any type.
 func ParseAny(text []byte) (*Value, error) {
-	return parse(text, maxDepth)
+	return parse(text, false)
 }
 
 // Embedded parses v if it is a string that contains a JSON object, and returns that object. Some serializers
@@ -96,6 +98,12 @@ func EmbeddedCost(text []byte) int { return cost(text, values(text, true)) }
 func cost(text []byte, values int) int {
 	const value = 128
 	return 3*len(text) + value*values
+}
+
+// DecodingCost is like [Cost], and includes the message that the text is decoded into.
+func DecodingCost(text []byte) int64 {
+	const value = 256
+	return int64(Cost(text)) + value*int64(Values(text))
 }
 
 // Values returns an upper bound on the number of values within a JSON text, without parsing it. Commas and
@@ -141,9 +149,21 @@ func mayBeObject(content []byte) bool {
 // at every level.
 const maxDepth = 100
 
-// parse reads a text whose values are nested at most so deeply.
-func parse(text []byte, levels int) (*Value, error) {
-	r := reader{jsontext.NewDecoder(bytes.NewBuffer(text)), text, levels}
+// open parses the members of a closed value, and leaves those closed. The returned function drops
+// them again. A walk through a long text thus holds only the members along its path.
+func (v *Value) open() (done func()) {
+	if !v.closed {
+		return func() {}
+	}
+	if opened, err := parse(v.Raw, true); err == nil {
+		*v = *opened
+	}
+	return func() { v.Names, v.Members, v.closed = nil, nil, true }
+}
+
+// parse reads a text. If shallow is set, the lists and objects within it stay closed.
+func parse(text []byte, shallow bool) (*Value, error) {
+	r := reader{jsontext.NewDecoder(bytes.NewBuffer(text)), text, shallow}
 	v, err := r.value()
 	if err == nil && len(bytes.Trim(text[r.InputOffset():], " \t\r\n")) > 0 {
 		err = &jsontext.SyntacticError{Err: errors.New("something follows its end"), ByteOffset: r.InputOffset()}
@@ -159,16 +179,16 @@ var errTooDeep = fmt.Errorf("it is nested too deeply: at most %d levels are read
 
 type reader struct {
 	*jsontext.Decoder
-	text   []byte
-	levels int
+	text    []byte
+	shallow bool
 }
 
 // value reads the next value.
 func (r reader) value() (v Value, err error) {
-	if r.StackDepth() > r.levels {
+	if r.StackDepth() > maxDepth {
 		return v, errTooDeep
 	}
-	if kind := r.PeekKind(); kind == '{' || kind == '[' {
+	if kind := r.PeekKind(); (kind == '{' || kind == '[') && (!r.shallow || r.StackDepth() == 0) {
 		return r.members(kind)
 	}
 	raw, err := r.ReadValue()
@@ -184,6 +204,8 @@ func (r reader) value() (v Value, err error) {
 		return v, err
 	case kind == '0':
 		v.Sort, v.Text = Number, string(raw)
+	case kind == '{' || kind == '[':
+		v.closed = true
 	case kind != 'n':
 		v.Sort = Bool
 	}

@@ -16,7 +16,7 @@ func Rewrites(d protoreflect.MessageDescriptor) bool {
 // unusual spellings. It leaves a value that does not fit its type. The message may be nil.
 func Normalize(m proto.Message) {
 	if m != nil {
-		NormalizeExcept(m.ProtoReflect(), nil)
+		normalize(m.ProtoReflect())
 	}
 }
 
@@ -29,33 +29,66 @@ func Normalized(m proto.Message) proto.Message {
 	return m
 }
 
-// NormalizeExcept is like [Normalize], but leaves the fields for which skip, if it is not nil, returns true.
-func NormalizeExcept(m protoreflect.Message, skip func(protoreflect.FieldDescriptor) bool) {
+// NormalizedView is like [Normalized], but returns a read-only view, which does not have m's Go type. It leaves the
+// fields for which skip, if it is not nil, returns true.
+func NormalizedView(m proto.Message, skip func(protoreflect.FieldDescriptor) bool) proto.Message {
+	if !Rewrites(m.ProtoReflect().Descriptor()) {
+		return m
+	}
+	return (&rewrite{
+		covers: func(f field) bool { return f.rewrites && (skip == nil || !skip(f.desc)) },
+		text:   field.normalText,
+		single: func(m protoreflect.Message, f field, v protoreflect.Value) protoreflect.Value {
+			if v.IsValid() || !f.hasDefault() {
+				return v
+			}
+			return f.defaultIn(m)
+		},
+	}).apply(m)
+}
+
+func normalize(m protoreflect.Message) {
 	for _, f := range fieldsOf(m.Descriptor()) {
-		if f.rewrites && m.IsValid() && (skip == nil || !skip(f.desc)) {
-			f.normalize(m, skip)
+		if !f.rewrites || !m.IsValid() {
+			continue
 		}
+		if !m.Has(f.desc) {
+			if !f.hasDefault() {
+				continue
+			}
+			m.Set(f.desc, f.defaultIn(m))
+			if f.desc.Message() == nil {
+				continue
+			}
+		}
+		f.replace(m, func(v protoreflect.Value) protoreflect.Value {
+			switch v := v.Interface().(type) {
+			case protoreflect.Message:
+				normalize(v)
+			case string:
+				return protoreflect.ValueOfString(f.normalText(v))
+			}
+			return v
+		})
 	}
 }
 
-func (f field) normalize(m protoreflect.Message, skip func(protoreflect.FieldDescriptor) bool) {
-	read := func(v protoreflect.Value) protoreflect.Value {
-		switch v := v.Interface().(type) {
-		case protoreflect.Message:
-			NormalizeExcept(v, skip)
-		case string:
-			text, _ := f.Read(v)
-			return protoreflect.ValueOfString(text)
-		}
-		return v
+func (f field) normalText(text string) string {
+	text, _ = f.Read(text)
+	return text
+}
+
+// hasDefault reports whether a handler sees a value in the field although it is not set.
+func (f field) hasDefault() bool {
+	return f.desc.Cardinality() != protoreflect.Repeated && (!f.desc.HasPresence() || f.GetDefaultIfUnset())
+}
+
+// defaultIn returns that value for a field of m.
+func (f field) defaultIn(m protoreflect.Message) protoreflect.Value {
+	if f.IsText() {
+		return protoreflect.ValueOfString(f.GetDefault())
 	}
-	switch d, set := f.desc, m.Has(f.desc); {
-	case !set && (d.Cardinality() == protoreflect.Repeated || (d.HasPresence() && !f.GetDefaultIfUnset())):
-	case !set && f.IsText():
-		m.Set(d, protoreflect.ValueOfString(f.GetDefault()))
-	default:
-		f.replace(m, read)
-	}
+	return m.NewField(f.desc)
 }
 
 // replace passes each value of the field through a function, which must change a message in place.

@@ -5,27 +5,24 @@ import (
 	"strconv"
 	"strings"
 
-	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/proto"
 )
 
 // maxExponent is the largest exponent that is written out. It limits the length of the result.
 const maxExponent = 100
 
-// PlainDecimals writes out the exponents of a message's decimals, so that "1.0E+3" becomes "1000".
-func PlainDecimals(m protoreflect.Message) {
-	for _, f := range fieldsOf(m.Descriptor()) {
-		if !m.Has(f.desc) {
-			continue
-		}
-		f.replace(m, func(v protoreflect.Value) protoreflect.Value {
-			if inner, ok := v.Interface().(protoreflect.Message); ok {
-				PlainDecimals(inner)
-			} else if f.IsDecimal() {
-				return protoreflect.ValueOfString(plainDecimal(v.String()))
+// PlainDecimals returns a read-only view of a message in which the exponents of decimals are written out, so that
+// "1.0E+3" becomes "1000".
+func PlainDecimals(m proto.Message) proto.Message {
+	return (&rewrite{
+		covers: func(f field) bool { return f.IsDecimal() || f.desc.Message() != nil },
+		text: func(f field, text string) string {
+			if f.IsDecimal() {
+				return plainDecimal(text)
 			}
-			return v
-		})
-	}
+			return text
+		},
+	}).apply(m)
 }
 
 // plainDecimal keeps the digits after the point, because they are part of the precision.

@@ -54,11 +54,24 @@ func (t Type) Read(text string) (string, error) {
 
 // readDecimal keeps trailing zeros and the exponent, which are part of a decimal's precision.
 func readDecimal(text string) string {
+	if isUsualDecimal(text) {
+		return text
+	}
 	parts := decimalText.FindStringSubmatch(strings.Map(asciiDigit, strings.ReplaceAll(strings.TrimSpace(text), "_", "")))
 	if parts == nil || parts[2]+parts[3] == "" {
 		return ""
 	}
 	return parts[1] + cmp.Or(strings.TrimLeft(parts[2], "0"), "0") + strings.TrimSuffix("."+parts[3], ".") + parts[4]
+}
+
+// isUsualDecimal reports whether a decimal needs no respelling. The pattern would take ten times as long.
+func isUsualDecimal(text string) bool {
+	whole, fraction, hasPoint := strings.Cut(strings.TrimPrefix(text, "-"), ".")
+	return isDigits(whole) && (whole[0] != '0' || len(whole) == 1) && (!hasPoint || isDigits(fraction))
+}
+
+func isDigits(text string) bool {
+	return text != "" && !strings.ContainsFunc(text, func(r rune) bool { return r < '0' || r > '9' })
 }
 
 // asciiDigit converts a digit of any script. Unicode assigns digits in runs of ten that begin with zero.

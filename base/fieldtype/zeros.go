@@ -32,29 +32,22 @@ func isPlainDuration(f protoreflect.FieldDescriptor) bool {
 	return f.Message() != nil && f.Message().FullName() == "google.protobuf.Duration" && Of(f).GetDefaultIfUnset()
 }
 
-// Respelled returns a copy of a command in which the zeros of the fields that JSON must give are all written out, or all
-// left out. JSON has such a zero as "0" or "0s", and a typed client's encoding of the same command has nothing.
+// Respelled returns a read-only view of a command in which the zeros of the fields that JSON must give are all written out,
+// or all left out. JSON has such a zero as "0" or "0s", and a typed client's encoding of the same command has nothing.
 func Respelled(command proto.Message, written bool) proto.Message {
-	var visit func(protoreflect.Message)
-	visit = func(m protoreflect.Message) {
-		for _, f := range fieldsOf(m.Descriptor()) {
-			d, set := f.desc, m.Has(f.desc)
+	return (&rewrite{
+		covers: func(field) bool { return true },
+		single: func(m protoreflect.Message, f field, v protoreflect.Value) protoreflect.Value {
 			switch isText := f.IsText() && f.GetDefault() != ""; {
-			case set && hasOwnMessages(d):
-				eachMessage(d, m.Get(d), visit)
-			case !f.GetGiven(), !isText && !isPlainDuration(d), set == written:
-			case written && isText:
-				m.Set(d, protoreflect.ValueOfString(f.GetDefault()))
+			case !f.GetGiven(), !isText && !isPlainDuration(f.desc), v.IsValid() == written:
 			case written:
-				m.Mutable(d)
-			case isText && m.Get(d).String() == f.GetDefault(), !isText && proto.Size(m.Get(d).Message().Interface()) == 0:
-				m.Clear(d)
+				return f.defaultIn(m)
+			case isText && v.String() == f.GetDefault(), !isText && proto.Size(v.Message().Interface()) == 0:
+				return protoreflect.Value{}
 			}
-		}
-	}
-	command = proto.Clone(command)
-	visit(command.ProtoReflect())
-	return command
+			return v
+		},
+	}).apply(command)
 }
 
 // IsEnum reports whether a field is an enum, stored as a number or as a string.
@@ -162,7 +155,7 @@ func (m withZeros) Range(visit func(protoreflect.FieldDescriptor, protoreflect.V
 		switch {
 		case set && hasOwnMessages(f):
 			inner := m.at.into(f)
-			v = Wrap(v, func(element protoreflect.Message) protoreflect.Message { return withZeros{element, inner, m.paths} })
+			v = Wrap(f, v, func(element protoreflect.Message) protoreflect.Message { return withZeros{element, inner, m.paths} })
 		case set:
 		case !slices.Contains(m.paths, m.at.pathOf(f)) || !HasZero(f):
 			continue

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"writ/base/fieldtype"
+	"writ/base/wire"
 )
 
 // FingerprintAlgorithm is the algorithm version stored with every fingerprint. Any change to the computation
@@ -90,6 +91,7 @@ func (w *walker) command(command proto.Message) []byte {
 	m := command.ProtoReflect()
 	w.text(string(m.Descriptor().FullName()))
 	w.message(m, 0)
+	w.flush()
 	return w.sum.Sum(make([]byte, 0, sha256.Size+8)) // the runtime appends a few bytes
 }
 
@@ -97,23 +99,35 @@ func (w *walker) command(command proto.Message) []byte {
 // their length, and the field number 0 ends a message.
 type walker struct {
 	sum hash.Hash
-	buf [64]byte
+	// buf collects small writes. Its first used bytes have not been hashed yet.
+	buf  [64]byte
+	used int
 
 	opaque []string // types that are hashed as raw bytes when found in an Any, as if they were not linked in
 	opened []string // types that were found in an Any and unpacked
 }
 
 func (w *walker) number(n uint64) {
-	binary.BigEndian.PutUint64(w.buf[:], n)
-	w.sum.Write(w.buf[:8]) // a hash never fails
+	if w.used > len(w.buf)-8 {
+		w.flush()
+	}
+	binary.BigEndian.PutUint64(w.buf[w.used:], n)
+	w.used += 8
+}
+
+func (w *walker) flush() {
+	w.sum.Write(w.buf[:w.used]) // a hash never fails
+	w.used = 0
 }
 
 func (w *walker) text(s string) {
 	w.number(uint64(len(s)))
 	for s != "" { // in pieces, because converting the whole text to bytes would allocate
-		n := copy(w.buf[:], s)
-		w.sum.Write(w.buf[:n])
-		s = s[n:]
+		if w.used == len(w.buf) {
+			w.flush()
+		}
+		n := copy(w.buf[w.used:], s)
+		w.used, s = w.used+n, s[n:]
 	}
 }
 
@@ -222,6 +236,9 @@ func (w *walker) float(f float64) {
 // "lines[2].7" for field number 7 in the third element of "lines". It ignores an Any whose type is not linked
 // into the binary.
 func UnknownField(m proto.Message) (path string, found bool) {
+	if wire.IsDeclared(m) {
+		return "", false
+	}
 	path = unknownIn(m.ProtoReflect(), 0)
 	return strings.TrimPrefix(path, "."), path != ""
 }

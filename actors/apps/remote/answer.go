@@ -13,6 +13,7 @@ import (
 	"writ/base/fieldtype"
 	"writ/base/model"
 	"writ/base/textutil"
+	"writ/base/wire"
 	"writ/base/workerproto"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
@@ -53,8 +54,8 @@ func withJSONBody(raw *sinkv1.Answer, of protoreflect.MessageDescriptor) (_ *sin
 	if err := model.CheckUncut(raw); err != nil {
 		return nil, fmt.Errorf(`the call took effect, but %w: deploy a reply type without fields, and replay the lane; or supply a reply with "writ sinks settle --happened --reply"`, err)
 	}
-	reply := dynamicpb.NewMessage(of)
-	if err := proto.Unmarshal(raw.GetBody(), reply); err != nil {
+	reply, err := wire.Read(of, raw.GetBody())
+	if err != nil {
 		return nil, err
 	}
 	raw = proto.CloneOf(raw)

@@ -1,16 +1,16 @@
 package remote
 
 import (
-	"fmt"
 	"slices"
 	"sync/atomic"
-	"unicode/utf8"
 
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/runtime/protoiface"
 	"google.golang.org/protobuf/types/dynamicpb"
+
+	"writ/base/wire"
 )
 
 // BytesType returns a message type whose values stay encoded in memory. Marshaling and cloning a value is
@@ -37,7 +37,7 @@ type encoded struct {
 	revision uint64
 	// The field "changed" holds the decoded message once it has been modified through reflection. The field
 	// "data" is then no longer used.
-	changed *dynamicpb.Message
+	changed protoreflect.Message
 }
 
 // revisions holds the latest revision.
@@ -78,18 +78,18 @@ func (m *encoded) Range(visit func(protoreflect.FieldDescriptor, protoreflect.Va
 	m.decode(m.data).Range(visit)
 }
 
-func (m *encoded) decode(data []byte) *dynamicpb.Message {
+// decode returns a read-only message for all or a part of m's data.
+func (m *encoded) decode(data []byte) protoreflect.Message {
 	if m.changed != nil {
 		return m.changed
 	}
-	decoded := dynamicpb.NewMessage(m.desc)
-	_ = proto.UnmarshalOptions{AllowPartial: true}.Unmarshal(data, decoded) // the data has been validated
-	return decoded
+	decoded, _ := wire.Read(m.desc, data) // the data has been validated
+	return decoded.ProtoReflect()
 }
 
 // only returns a message in which just the field f is decoded, so that computing an index value does not
 // decode the whole state.
-func (m *encoded) only(f protoreflect.FieldDescriptor) *dynamicpb.Message {
+func (m *encoded) only(f protoreflect.FieldDescriptor) protoreflect.Message {
 	if f.ContainingOneof() != nil { // another field may replace it
 		return m.decode(m.data)
 	}
@@ -104,8 +104,12 @@ func (m *encoded) only(f protoreflect.FieldDescriptor) *dynamicpb.Message {
 	return m.decode(kept)
 }
 
-func (m *encoded) mutable() *dynamicpb.Message {
-	m.changed, m.data, m.revision = m.decode(m.data), nil, revisions.Add(1)
+func (m *encoded) mutable() protoreflect.Message {
+	if m.changed == nil {
+		expanded, _ := wire.Expand(m.desc, m.data) // the data has been validated
+		m.changed, m.data = expanded.ProtoReflect(), nil
+	}
+	m.revision = revisions.Add(1)
 	return m.changed
 }
 
@@ -126,7 +130,7 @@ var encodedMethods = protoiface.Methods{ //nolint:gochecknoglobals // a constant
 	},
 	Unmarshal: func(in protoiface.UnmarshalInput) (protoiface.UnmarshalOutput, error) {
 		m := in.Message.(*encoded)
-		err := validate(m.desc, in.Buf, maxDepth)
+		err := wire.Measure(m.desc, in.Buf).Err
 		if err == nil {
 			m.data, m.revision = slices.Concat(m.data, in.Buf), revisions.Add(1)
 		}
@@ -144,74 +148,6 @@ var encodedMethods = protoiface.Methods{ //nolint:gochecknoglobals // a constant
 	CheckInitialized: func(protoiface.CheckInitializedInput) (protoiface.CheckInitializedOutput, error) {
 		return protoiface.CheckInitializedOutput{}, nil
 	},
-}
-
-// maxDepth limits the nesting of messages.
-const maxDepth = 1000
-
-// validate returns an error unless data can be decoded as a message of the given type. Unlike a protobuf
-// decoder, it also refuses a known field that is encoded with the wrong wire type.
-func validate(of protoreflect.MessageDescriptor, data []byte, depth int) error {
-	if depth == 0 {
-		return fmt.Errorf("its messages are nested too deeply: the limit is %d levels", maxDepth)
-	}
-	fields := of.Fields()
-	for len(data) > 0 {
-		number, wire, n := protowire.ConsumeTag(data)
-		if n < 0 || number > protowire.MaxValidNumber {
-			return fmt.Errorf("a field of %s has a malformed tag", of.FullName())
-		}
-		size := protowire.ConsumeFieldValue(number, wire, data[n:])
-		if size < 0 {
-			return fmt.Errorf("field %d of %s is malformed", number, of.FullName())
-		}
-		if f := fields.ByNumber(number); f != nil {
-			if err := validateField(f, wire, data[n:n+size], depth); err != nil {
-				return err
-			}
-		}
-		data = data[n+size:]
-	}
-	return nil
-}
-
-func validateField(f protoreflect.FieldDescriptor, wire protowire.Type, value []byte, depth int) error {
-	kind := f.Kind()
-	own := wireType(kind)
-	if wire != own && (wire != protowire.BytesType || !f.IsList()) || kind == protoreflect.GroupKind {
-		return fmt.Errorf("field %s has the wrong wire type", f.FullName())
-	}
-	if wire != protowire.BytesType {
-		return nil
-	}
-	content, _ := protowire.ConsumeBytes(value)
-	switch {
-	case kind == protoreflect.MessageKind:
-		return validate(f.Message(), content, depth-1)
-	case kind == protoreflect.StringKind && !utf8.Valid(content):
-		return fmt.Errorf("field %s is not UTF-8", f.FullName())
-	}
-	for own != protowire.BytesType && len(content) > 0 { // a packed list
-		n := protowire.ConsumeFieldValue(f.Number(), own, content)
-		if n < 0 {
-			return fmt.Errorf("field %s is malformed", f.FullName())
-		}
-		content = content[n:]
-	}
-	return nil
-}
-
-func wireType(kind protoreflect.Kind) protowire.Type {
-	switch kind {
-	case protoreflect.StringKind, protoreflect.BytesKind, protoreflect.MessageKind:
-		return protowire.BytesType
-	case protoreflect.Fixed32Kind, protoreflect.Sfixed32Kind, protoreflect.FloatKind:
-		return protowire.Fixed32Type
-	case protoreflect.Fixed64Kind, protoreflect.Sfixed64Kind, protoreflect.DoubleKind:
-		return protowire.Fixed64Type
-	default:
-		return protowire.VarintType
-	}
 }
 
 // bytesOf returns the encoding of a message. The caller must not modify it.

@@ -18,6 +18,7 @@ import (
 
 	"writ/base/model"
 	"writ/base/textutil"
+	"writ/base/wire"
 	"writ/base/workerproto"
 )
 
@@ -98,7 +99,7 @@ func (h *call) bytes(s workerproto.Span) ([]byte, error) {
 func (h *call) payload(of protoreflect.MessageDescriptor, s workerproto.Span) (*encoded, error) {
 	data, err := h.bytes(s)
 	if err == nil {
-		err = validate(of, data, maxDepth)
+		err = wire.Measure(of, data).Err
 	}
 	if err != nil {
 		return nil, err

@@ -27,6 +27,6 @@ func isRemovedField(f protoreflect.FieldDescriptor) bool {
 func (m withoutUnsetRemoved) Range(visit func(protoreflect.FieldDescriptor, protoreflect.Value) bool) {
 	wrap := func(inner protoreflect.Message) protoreflect.Message { return withoutUnsetRemoved{inner} }
 	m.Message.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
-		return visit(f, fieldtype.Wrap(v, wrap))
+		return visit(f, fieldtype.Wrap(f, v, wrap))
 	})
 }

@@ -23,6 +23,7 @@ import (
 	"writ/base/commandjson"
 	"writ/base/fieldtype"
 	"writ/base/model"
+	"writ/base/wire"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -97,7 +98,7 @@ func (t Types) losesFault(name string, fields *commandjson.Value, command *anypb
 	if _, err := commandjson.Command(t.Types, name, fields); err == nil {
 		return false
 	}
-	m, err := anypb.UnmarshalNew(command, proto.UnmarshalOptions{Resolver: t.Types})
+	m, err := wire.Unpack(t.Types, command)
 	if err != nil {
 		return false
 	}
@@ -108,6 +109,15 @@ func (t Types) losesFault(name string, fields *commandjson.Value, command *anypb
 // Unreadable returns a command that no node can decode. Sending it only looks up its idempotency key.
 func Unreadable(name string) *anypb.Any {
 	return &anypb.Any{TypeUrl: "type.googleapis.com/" + name[strings.LastIndexByte(name, '/')+1:], Value: []byte{0xff}}
+}
+
+// Normalized returns an encoded message with the values that a handler sees. It does not expand the message's lists.
+func Normalized(of protoreflect.MessageDescriptor, data []byte) ([]byte, error) {
+	m, err := wire.Read(of, data)
+	if err != nil {
+		return nil, err
+	}
+	return proto.MarshalOptions{Deterministic: true, AllowPartial: true}.Marshal(fieldtype.NormalizedView(m, nil))
 }
 
 // JSON is a message in protobuf's JSON form.
@@ -141,17 +151,26 @@ func (t Types) Text(m proto.Message, o protojson.MarshalOptions) (json.RawMessag
 
 func (t Types) format(m proto.Message, o protojson.MarshalOptions) (unpacked proto.Message, text []byte, err error) {
 	if packed, ok := m.(*anypb.Any); ok {
-		if m, err = anypb.UnmarshalNew(packed, proto.UnmarshalOptions{Resolver: t, AllowPartial: true}); err != nil {
+		if m, err = wire.Unpack(t, packed); err != nil {
 			return nil, nil, err
 		}
 	}
-	if fieldtype.Rewrites(m.ProtoReflect().Descriptor()) {
-		m = proto.Clone(m)
-		fieldtype.NormalizeExcept(m.ProtoReflect(), isRemovedField)
-	}
 	o.Resolver, o.AllowPartial = t, true
-	text, err = commandjson.Marshal(o, withoutUnsetRemoved{m.ProtoReflect()})
+	text, err = commandjson.Marshal(o, withoutUnsetRemoved{fieldtype.NormalizedView(m, isRemovedField).ProtoReflect()})
 	return m, text, err
+}
+
+// Memory estimates the bytes that [Types.Text] needs for a message, which may be nil.
+func (t Types) Memory(packed *anypb.Any) int64 {
+	of, err := t.FindMessageByURL(packed.GetTypeUrl())
+	if err != nil {
+		return int64(len(packed.GetValue()))
+	}
+	bytes := wire.Measure(of.Descriptor(), packed.GetValue()).JSON()
+	if fieldtype.MayHaveJSON(of.Descriptor()) { // the text is parsed and written again
+		bytes *= 2
+	}
+	return bytes
 }
 
 func (j *JSON) addUnknown(path string, raw []byte) {
@@ -159,14 +178,14 @@ func (j *JSON) addUnknown(path string, raw []byte) {
 		j.Unknown = map[string]string{}
 	}
 	for len(raw) > 0 {
-		number, wire, size := protowire.ConsumeField(raw) // it is valid, because its message was decoded
+		number, typ, size := protowire.ConsumeField(raw) // it is valid, because its message was decoded
 		_, _, tag := protowire.ConsumeTag(raw)
 		value := raw[tag:size]
-		if wire == protowire.BytesType {
+		if typ == protowire.BytesType {
 			value, _ = protowire.ConsumeBytes(value)
 		}
 		text := base64.StdEncoding.EncodeToString(value)
-		if wire == protowire.VarintType {
+		if typ == protowire.VarintType {
 			n, _ := protowire.ConsumeVarint(value)
 			text = strconv.FormatInt(int64(n), 10)
 		}

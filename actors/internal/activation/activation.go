@@ -39,9 +39,11 @@ type activation struct {
 	self       *actor.PID
 
 	// loaded is set while the entity's state is in memory. The first call loads it. stateSize is the state's
-	// encoded size, or 0 if that is not known yet.
-	loaded    bool
-	stateSize int64
+	// encoded size, or 0 if that is not known yet. stateWeight is at least that; see weight.
+	loaded      bool
+	stateSize   int64
+	stateWeight int64
+	stateScale  stateScale
 	// current is the state that the next message works on. It includes the commits in flight.
 	current snapshot
 	// committed is the state that reads see.
@@ -155,7 +157,7 @@ func (a *activation) Receive(c actor.Context) {
 	case *actor.Stopped:
 		a.memory.withdrawAll()
 		a.memory.release()
-		a.setStateSize(0)
+		a.setStateSize(nil)
 		return
 	case *admission.Loan:
 		a.memory.onGrant(m)
@@ -219,7 +221,7 @@ func (a *activation) failLoad(err error) {
 }
 
 // load reads the entity's state, unless it is larger than the activation has reserved memory for. It then
-// only sets a.stateSize. No proposal is in flight while the state is not loaded, so the store is up to date.
+// only notes its size. No proposal is in flight while the state is not loaded, so the store is up to date.
 //
 // load turns a panic into an error, so that the waiting calls are refused. Otherwise they would be passed on
 // to the entity's next activation, which would panic too, and so on in a tight loop.
@@ -235,7 +237,12 @@ func (a *activation) load() (err error) {
 		return fmt.Errorf("read entity: %w", err)
 	}
 	if size > limit {
-		a.stateSize = size
+		a.stateSize, a.stateWeight = size, size
+		return nil
+	}
+	data, reserved := rec.GetState().GetData(), a.stateWeight+smallState
+	a.stateSize, a.stateWeight = size, a.stateScale.weigh(a.def, data)
+	if a.stateWeight > reserved {
 		return nil
 	}
 	if a.current, err = decodeState(a.def, rec); err != nil {
@@ -243,7 +250,7 @@ func (a *activation) load() (err error) {
 	}
 	a.loaded, a.purging.stateless = true, rec.GetState() == nil
 	a.committed, a.sequence, a.replies.count = a.current, rec.GetSourceSequence(), int(rec.GetReplies())
-	a.setStateSize(len(rec.GetState().GetData()))
+	a.setStateSize(data)
 	if rec == nil {
 		a.purging.floor, err = a.shard.Store.SequenceFloor(a.ref)
 		a.sequence = a.purging.floor
@@ -264,16 +271,19 @@ func (a *activation) unload() {
 	if !a.loaded || a.purging.stateless || a.sink.calls != nil || a.ahead.prepared != nil {
 		return
 	}
-	size := a.stateSize
-	a.setStateSize(0)
-	a.loaded, a.stateSize, a.current.state, a.committed.state = false, size, nil, nil
+	a.countState(0)
+	a.loaded, a.current.state, a.committed.state = false, nil, nil
 }
 
-// setStateSize records the encoded size of the state in memory, from which its memory use is estimated.
-func (a *activation) setStateSize(size int) {
-	now := int64(size)
+// setStateSize records the size and the weight of the state in memory, given its encoding.
+func (a *activation) setStateSize(data []byte) {
+	a.stateSize, a.stateWeight = int64(len(data)), a.stateScale.weigh(a.def, data)
+	a.countState(a.stateWeight)
+}
+
+// countState sets the weight with which the state counts toward the memory of the shard and the node.
+func (a *activation) countState(now int64) {
 	before := a.usage.Bytes.Swap(now)
-	a.stateSize = now
 	a.shard.States.Add(now - before)
 	if change := unloadable(now) - unloadable(before); change != 0 {
 		a.node.states.Add(change)

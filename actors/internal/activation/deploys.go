@@ -4,6 +4,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/base/model"
+	"writ/base/wire"
 )
 
 // redefined reports whether a deploy has added, changed or removed the entity's kind since the activation
@@ -56,8 +57,11 @@ func (a *activation) dropRemoved(emitter string, m proto.Message, caughtUp *bool
 // withoutRemoved is like dropRemoved for an encoded command. It returns the command unchanged if it has
 // anything else that the kind does not know.
 func (a *activation) withoutRemoved(h *model.Handler, data []byte, caughtUp *bool) ([]byte, error) {
-	m := h.Type.New().Interface()
-	if proto.Unmarshal(data, m) != nil {
+	if err := a.memory.checkStored(h, data); err != nil {
+		return data, err
+	}
+	m, err := wire.DecodeStored(h.Type, data)
+	if err != nil {
 		return data, nil //nolint:nilerr // the reader of the command reports it
 	}
 	if _, found := model.DropReserved(m); !found {

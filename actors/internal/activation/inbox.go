@@ -7,8 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
 	"writ/actors/internal/purge"
@@ -18,6 +16,7 @@ import (
 	"writ/base/observe"
 	"writ/base/record"
 	"writ/base/textutil"
+	"writ/base/wire"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -31,6 +30,9 @@ type inbox struct {
 // Delivery holds consecutive events of one lane, on their way to the destination's activation. It travels in
 // the Work field of an admission.Call.
 type Delivery struct {
+	// JSONBytes is the memory that a sink needs for the events' JSON, beyond their WorkBytes.
+	JSONBytes int64
+
 	source  model.Ref
 	events  []*recordv1.Row
 	ordinal []byte
@@ -78,7 +80,13 @@ func (n *Node) OpenDelivery(c *admission.Call, req *nodev1.DeliverRequest) error
 		c.Work = &purge.Request{Step: step, From: source}
 		return nil
 	}
-	c.Work = &Delivery{source: source, events: events, ordinal: req.GetStamp()}
+	d := &Delivery{source: source, events: events, ordinal: req.GetStamp()}
+	if c.Size >= wire.Tiny && n.cfg.Registry.Kind(destination.Kind) == nil {
+		for _, event := range events {
+			d.JSONBytes += n.jsonBytes(event)
+		}
+	}
+	c.Work = d
 	return nil
 }
 
@@ -312,6 +320,9 @@ func (in *inbox) proposed(s *inboundLane, event *recordv1.Row) {
 }
 
 func (in *inbox) decide(d *decision, event *recordv1.Row, caughtUp *bool) error {
+	if err := in.a.memory.checkCarried(event); err != nil {
+		return err
+	}
 	switch {
 	case event.GetRequest().GetControl() != nil:
 		return in.a.sagas.obey(d, event)
@@ -387,8 +398,11 @@ func (in *inbox) open(event *recordv1.Row, caughtUp *bool) (inv invocation, _ er
 	if h == nil {
 		return inv, refusal(nodev1.Refusal_UNKNOWN_KIND, "kind %q of node %s does not handle event %q", a.ref.Kind, a.cfg.Node, name)
 	}
-	message := h.Type.New().Interface()
-	if err := proto.Unmarshal(event.GetEvent().GetData(), message); err != nil {
+	if err := a.memory.checkStored(h, event.GetEvent().GetData()); err != nil {
+		return inv, err
+	}
+	message, err := wire.DecodeStored(h.Type, event.GetEvent().GetData())
+	if err != nil {
 		return inv, refusal(nodev1.Refusal_REJECTED, "the event's bytes are not a %s", name)
 	}
 	path, err := a.dropRemoved(event.GetSource().GetKind(), message, caughtUp)

@@ -4,6 +4,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/base/model"
+	"writ/base/wire"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
@@ -31,7 +32,7 @@ func (t currentTables) Upcoming(limit int) (list []model.Upcoming) {
 	addEvents := func(events []*recordv1.Row) {
 		for _, event := range events[:min(len(events), limit-len(list))] {
 			if h := a.handlerOf(event); h != nil && !isAnswer(event) && !isWithdrawn(event) {
-				if m := h.Type.New().Interface(); proto.Unmarshal(event.GetEvent().GetData(), m) == nil {
+				if m, err := wire.Decode(h.Type, event.GetEvent().GetData()); err == nil {
 					list = append(list, model.Upcoming{
 						Message: m, EmitterKind: event.GetSource().GetKind(), EmitterID: event.GetSource().GetId(), Traceparent: event.GetTrace(),
 						Requested: event.GetRequest().GetCommand(), Undo: event.GetRequest().GetUndo(),

@@ -29,13 +29,13 @@ const (
 	// tinyState is the size below which a state takes less memory than its activation, so that unloading it
 	// would gain little.
 	tinyState = 1 << 10
-	// StateFactor is the approximate ratio of an idle state's size in memory to its encoded size.
+	// StateFactor is the approximate ratio of an idle state's size in memory to its weight.
 	StateFactor = 3
 	// retryResult is the delay before a handler runs again whose result found no memory.
 	retryResult = 200 * time.Millisecond
 )
 
-// WorkBytes returns the memory that it takes to work on data of the given encoded size.
+// WorkBytes returns the memory that it takes to work on data of the given encoded size, or weight.
 func WorkBytes(size int64) int64 { return copies * (size + itemBytes) }
 
 // memory is the part of an activation that reserves the bytes of its work from the node's budget. A call
@@ -80,7 +80,7 @@ func (m *memory) cost(c *admission.Call) int64 {
 	if timer, ok := c.Work.(*timerqueue.Firing); ok {
 		size = timer.Bytes
 	}
-	size = max(m.a.stateSize+size, m.expected)
+	size = max(m.a.stateWeight+size, m.expected)
 	if m.a.node.memory.CommitsAreSlow() && !IsRead(c) { // a small command can create a large commit
 		size = max(size, m.usualCommit().Load())
 	}
@@ -128,6 +128,14 @@ func (m *memory) release() {
 	}
 }
 
+// lend turns the reservation for a read into a loan, which lasts until the read is answered. The next call then reserves
+// its own memory.
+func (m *memory) lend() *admission.Loan {
+	loan := m.pool.Lend(m.a.ref, WorkBytes(m.a.stateWeight))
+	m.a.usage.Memory.Set(m.pool, m.proposed)
+	return loan
+}
+
 // request asks for the memory of a call. No proposal may be in flight. It returns an error if the call would wait too
 // long.
 func (m *memory) request(c *admission.Call) (err error) {
@@ -173,7 +181,7 @@ func (m *memory) settle() {
 	m.turn.End()
 	if !a.queue.empty() {
 		// The state cannot be unloaded while a proposal is in flight, even one that does not contain it.
-		a.usage.Memory.Set(m.pool, max(m.proposed, 2*a.stateSize))
+		a.usage.Memory.Set(m.pool, max(m.proposed, decodedCopies*a.stateWeight))
 		return
 	}
 	if a.stateSize >= tinyState && a.node.cacheOverflows() {
@@ -198,7 +206,10 @@ func (m *memory) checkResult(commit *recordv1.Commit, reply *recordv1.Payload) e
 }
 
 // checkSagas is like checkResult, for the sagas that a call has read. Their size is not known before.
-func (m *memory) checkSagas(size int64) error {
+func (m *memory) checkSagas(size int64) error { return m.checkLoaded(size, "the saga") }
+
+// checkLoaded reserves the memory for data that a call needs besides the state.
+func (m *memory) checkLoaded(size int64, what string) error {
 	if size < smallState {
 		return nil
 	}
@@ -206,7 +217,7 @@ func (m *memory) checkSagas(size int64) error {
 	if m.a.queue.empty() { // leave the pool of small work
 		pool = m.a.node.memory.Pool(m.a.scheduler.class, WorkBytes(size))
 	}
-	return m.grow(pool, m.a.stateSize+size, "the saga")
+	return m.grow(pool, m.a.stateWeight+size, what)
 }
 
 // grow reserves the memory for data that has turned out to be large, unless the pool is far beyond its limit.
@@ -221,7 +232,7 @@ func (m *memory) grow(pool *admission.Pool, size int64, what string) error {
 		return nil
 	}
 	m.expected = size
-	return model.Errorf(model.NotExecuted, "node %s has no memory free for %s: retry", m.a.cfg.Node, what).Retry(retryResult)
+	return m.a.node.errNoMemory(what)
 }
 
 // sagaBytes returns the size of the messages in a saga's timer, more cheaply than proto.Size.

@@ -31,7 +31,7 @@ type Node struct {
 	sagas    admission.Sagas
 	// commitSizes holds an *atomic.Int64 for each kind; see memory.usualCommit.
 	commitSizes sync.Map
-	// states is the total encoded size of the states in memory that can be unloaded.
+	// states is the total weight of the states in memory that can be unloaded.
 	states atomic.Int64
 	// replyWaits counts the calls that wait for a deferred reply. Their number is limited per node, because
 	// each also counts toward the gateway's limit on calls in progress. Too many waiting calls could
@@ -79,7 +79,7 @@ type Shard struct {
 	Store  config.Store
 	// Life ends when the node stops hosting the shard.
 	Life context.Context //nolint:containedctx // it bounds background work
-	// States is the total encoded size, in bytes, of the shard's entity states that are in memory.
+	// States is the total weight, in bytes, of the shard's entity states that are in memory.
 	States atomic.Int64
 	// TransientErrors holds the latest transient delivery error of each lane. Relays write it, and it is
 	// shown to operators.
@@ -97,7 +97,7 @@ type Usage struct {
 	relay.Counts
 	// Queue holds the calls that wait for the entity.
 	Queue admission.Queue
-	// Bytes is the encoded size of the entity's state, or 0 while the state is not in memory.
+	// Bytes is the weight of the entity's state, or 0 while the state is not in memory.
 	Bytes atomic.Int64
 	// Memory is what the activation has reserved for its work in progress.
 	Memory admission.Reservation

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"writ/actors/apps/journal"
+	"writ/actors/apps/stored"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
 	"writ/base/fair"
@@ -21,6 +22,7 @@ import (
 	"writ/base/model"
 	"writ/base/observe"
 	"writ/base/textutil"
+	"writ/base/wire"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -40,6 +42,8 @@ type read struct {
 	// loan is the memory for the query, if the state is large. The activation reserves it, and Query.Close
 	// returns it.
 	loan atomic.Pointer[admission.Loan]
+	// unreserved is the memory that the query must still reserve, because it has waited for its version without any.
+	unreserved int64
 }
 
 // Query is a validated and decoded read request. It computes the response from a snapshot of the entity's
@@ -51,8 +55,9 @@ type Query struct {
 	def       *model.Definition
 	handler   *model.Handler // nil if the read returns the state itself
 	message   proto.Message
-	model     bool      // set if the kind is a read model
-	deadline  time.Time // zero if it is not known
+	decoded   *admission.Loan // the memory of that message, or nil
+	model     bool            // set if the kind is a read model
+	deadline  time.Time       // zero if it is not known
 	seniority fair.Seniority
 	read      read
 	turn      admission.Turn
@@ -64,7 +69,7 @@ type Query struct {
 // OpenRead validates and decodes a read request, and sets up the call c to fetch the entity's state from its
 // activation. When c returns that state, pass it to [Query.Answer] to build the response.
 func (n *Node) OpenRead(c *admission.Call, shard uint32, tenant string, body *writv1.ReadRequest) (*Query, error) {
-	q, err := n.newQuery(shard, tenant, body)
+	q, err := n.newQuery(c.Caller, shard, tenant, body)
 	if err != nil {
 		return nil, err
 	}
@@ -88,10 +93,11 @@ func (*Query) Background() <-chan struct{} { return nil }
 func (q *Query) Close() {
 	if q != nil {
 		q.read.loan.Load().Return()
+		q.decoded.Return()
 	}
 }
 
-func (n *Node) newQuery(shard uint32, tenant string, body *writv1.ReadRequest) (*Query, error) {
+func (n *Node) newQuery(ctx context.Context, shard uint32, tenant string, body *writv1.ReadRequest) (*Query, error) {
 	ref, def, err := n.CheckRef(tenant, body.GetEntity())
 	if err != nil {
 		return nil, err
@@ -108,7 +114,11 @@ func (n *Node) newQuery(shard uint32, tenant string, body *writv1.ReadRequest) (
 	if size := len(body.GetQuery().GetValue()); size > n.cfg.Limits.Command {
 		return nil, config.TooLarge("query", "Command", size, n.cfg.Limits.Command)
 	}
+	if q.decoded, err = n.reserveRequest(ctx, "query", ref, q.handler, body.GetQuery().GetValue()); err != nil {
+		return nil, err
+	}
 	if q.message, err = n.decodePayload("query", q.handler, body.GetQuery().GetValue()); err != nil {
+		q.Close()
 		return nil, n.unlessOutdated(def, err)
 	}
 	return q, nil
@@ -117,6 +127,11 @@ func (n *Node) newQuery(shard uint32, tenant string, body *writv1.ReadRequest) (
 // Answer builds the response to the read. Its argument is the activation's answer to the call, which is a
 // snapshot of the entity's state.
 func (q *Query) Answer(value any) (*nodev1.ForwardResponse, error) {
+	if bytes := q.read.unreserved; bytes > 0 {
+		if err := q.awaitMemory(bytes); err != nil {
+			return nil, err
+		}
+	}
 	return q.respond(value.(snapshot))
 }
 
@@ -152,7 +167,7 @@ func (q *Query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
 	}
 	packed := &anypb.Any{}
 	if result != nil {
-		if err := anypb.MarshalFrom(packed, fieldtype.Normalized(result), proto.MarshalOptions{Deterministic: true}); err != nil {
+		if err := packNormalized(packed, result); err != nil {
 			return nil, model.Errorf(model.HandlerPanic, "the result cannot be encoded")
 		}
 	}
@@ -166,6 +181,19 @@ func (q *Query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
 	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Read{
 		Read: &writv1.ReadResponse{State: packed, Version: s.version, Exists: new(s.exists)},
 	}}, nil
+}
+
+// packNormalized encodes a state or a reply with the values that a handler sees.
+func packNormalized(into *anypb.Any, m proto.Message) error {
+	options, of := proto.MarshalOptions{Deterministic: true}, m.ProtoReflect().Descriptor()
+	if _, remote := m.(model.RemoteState); !remote {
+		return anypb.MarshalFrom(into, fieldtype.Normalized(m), options)
+	}
+	err := anypb.MarshalFrom(into, m, options)
+	if err == nil && fieldtype.Rewrites(of) {
+		into.Value, err = stored.Normalized(of, into.GetValue())
+	}
+	return err
 }
 
 // run calls the query's handler. Any error that it returns is meant for the client. While the handler runs,
@@ -201,7 +229,11 @@ func (q *Query) run(state proto.Message, tables model.Entries) (result proto.Mes
 			err = model.Errorf(model.HandlerPanic, `the query panicked: run "writ explain" for this entity, or see the log of node %s`, q.node.cfg.Node)
 		}
 	}()
-	result, err = q.handler.Call(ctx, state, proto.Clone(q.message)) // cloned because the query may run twice
+	message := q.message
+	if !wire.IsView(message) { // the query may run twice
+		message = proto.Clone(message)
+	}
+	result, err = q.handler.Call(ctx, state, message)
 	q.workerResult = ctx.Env().Result
 	if len(ctx.Entries())+len(ctx.Emitted())+len(ctx.Timers())+len(ctx.Journaled()) > 0 || ctx.Deleted() {
 		return nil, model.Errorf(model.HandlerPanic,
@@ -223,10 +255,11 @@ func (q *Query) run(state proto.Message, tables model.Entries) (result proto.Mes
 
 // ReadStale reads an entity from the local store, without involving its activation.
 func (n *Node) ReadStale(number uint32, tenant string, body *writv1.ReadRequest) (*writv1.ReadResponse, error) {
-	q, err := n.newQuery(number, tenant, body)
+	q, err := n.newQuery(context.Background(), number, tenant, body)
 	if err != nil {
 		return nil, err
 	}
+	defer q.Close()
 	store := n.host.StoreOf(number)
 	if store == nil {
 		return nil, ErrNoReplica(n.cfg.Node, number)
@@ -238,13 +271,16 @@ func (n *Node) ReadStale(number uint32, tenant string, body *writv1.ReadRequest)
 	if n.cfg.Freshness != nil {
 		index, age = n.cfg.Freshness(number)
 	}
-	defer q.Close()
 	rec, size, err := store.EntityWithin(q.ref, smallState)
-	if size > smallState {
+	// The size of a state is known before it is read, and its weight before it is decoded.
+	for reserved := int64(0); err == nil; rec, err = store.Entity(q.ref) {
+		if size = max(size, weightOfState(q.def, rec.GetState().GetData())); size <= reserved+smallState {
+			break
+		}
 		if err := q.awaitMemory(WorkBytes(size)); err != nil {
 			return nil, err
 		}
-		rec, err = store.Entity(q.ref)
+		reserved = size
 	}
 	var state snapshot
 	if err == nil {
@@ -265,8 +301,9 @@ func (n *Node) ReadStale(number uint32, tenant string, body *writv1.ReadRequest)
 	return answer.GetRead(), nil
 }
 
-// awaitMemory reserves the memory for a read that no activation serves.
+// awaitMemory reserves the memory for a read that no activation has reserved it for. It first returns what the read holds.
 func (q *Query) awaitMemory(bytes int64) error {
+	q.read.loan.Load().Return()
 	ctx, cancel := context.WithTimeout(context.Background(), q.node.cfg.Patience/2)
 	defer cancel()
 	loan := q.node.memory.Pool(admission.Client, bytes).Await(ctx, q.ref, bytes)
@@ -284,8 +321,8 @@ func versionNotReached(have, want uint64) *model.Error {
 // read confirms the leadership with a barrier, and then answers with the entity's committed state. If that is
 // older than r.minVersion, the read waits for a later commit.
 func (rs *reads) read(c *admission.Call, r *read) {
-	if size := rs.a.stateSize; size >= smallState {
-		r.loan.Swap(rs.a.memory.pool.Lend(rs.a.ref, WorkBytes(size))).Return()
+	if rs.a.stateWeight >= smallState {
+		r.loan.Swap(rs.a.memory.lend()).Return()
 	}
 	rs.a.barrier(func(err error) {
 		switch {
@@ -358,6 +395,9 @@ func (rs *reads) serveWaits() {
 			return false
 		}
 		w.stop()
+		if size := rs.a.stateWeight; size >= smallState {
+			w.call.Work.(*read).unreserved = WorkBytes(size)
+		}
 		w.call.Answer(rs.a.committed, nil)
 		return true
 	})

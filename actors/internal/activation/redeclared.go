@@ -138,9 +138,29 @@ func (s *shape) addList(f protoreflect.FieldDescriptor, list protoreflect.List, 
 	if s.findLists && list.Len() == 1 && !f.IsPacked() && !slices.Contains(s.lists, f.FullName()) {
 		s.lists = append(s.lists, f.FullName())
 	}
+	if !s.findLists && list.Len() > longList && !hasOptional(f.Message(), map[protoreflect.FullName]bool{}) {
+		return
+	}
 	for i := 0; f.Message() != nil && i < list.Len(); i++ {
 		s.add(list.Get(i).Message(), offset)
 	}
+}
+
+// longList is the length from which searching a list's type costs less than searching its elements.
+const longList = 16
+
+// hasOptional reports whether a message type, which may be nil, or one within it has an optional scalar.
+func hasOptional(m protoreflect.MessageDescriptor, seen map[protoreflect.FullName]bool) bool {
+	if m == nil || seen[m.FullName()] {
+		return false
+	}
+	seen[m.FullName()] = true
+	for i := range m.Fields().Len() {
+		if f := m.Fields().Get(i); optionalScalar(f) || hasOptional(f.Message(), seen) {
+			return true
+		}
+	}
+	return false
 }
 
 func optionalScalar(f protoreflect.FieldDescriptor) bool {

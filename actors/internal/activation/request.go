@@ -12,6 +12,7 @@ import (
 	"writ/base/fieldtype"
 	"writ/base/model"
 	"writ/base/textutil"
+	"writ/base/wire"
 )
 
 // typeName returns the full name of the message in an Any.
@@ -24,8 +25,9 @@ func typeName(a *anypb.Any) string {
 // payload with unknown fields, so that no part of a request is silently ignored, and values that
 // do not fit the declarations of their fields.
 func (n *Node) decodePayload(what string, h *model.Handler, payload []byte) (proto.Message, error) {
-	message, name := h.Type.New().Interface(), h.Type.Descriptor().FullName()
-	if err := proto.Unmarshal(payload, message); err != nil {
+	name := h.Type.Descriptor().FullName()
+	message, err := wire.Decode(h.Type, payload)
+	if err != nil {
 		why := strings.TrimSpace(strings.TrimPrefix(err.Error(), "proto:"))
 		return nil, model.Errorf(model.Invalid, "%s %s does not decode: %s", what, name, why)
 	}

@@ -12,6 +12,7 @@ import (
 	"writ/actors/internal/admission"
 	"writ/base/fieldtype"
 	"writ/base/model"
+	"writ/base/wire"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
@@ -31,29 +32,42 @@ func (n *Node) asRetry(body *writv1.SubmitRequest, keyName string, refusal error
 		id: keyID{keyName, key}, handler: new(model.Handler), refusal: refusal,
 		issued: body.GetIssuedAt(), noWait: body.GetNoWait(), tag: body.GetTag(),
 	}
-	history := n.cfg.Registry.History
-	if history == nil {
-		return s
-	}
-	if d := history.Message(body.GetEntity().GetKind(), protoreflect.FullName(typeName(body.GetCommand()))); d != nil {
-		if m := dynamicpb.NewMessage(d); proto.Unmarshal(body.GetCommand().GetValue(), m) == nil {
-			if _, unknown := model.UnknownField(m); !unknown {
-				s.command = m
-			}
-		}
+	if history := n.cfg.Registry.History; history != nil {
+		s.command = n.toCompare(history.Message(body.GetEntity().GetKind(), protoreflect.FullName(typeName(body.GetCommand()))), body.GetCommand().GetValue())
 	}
 	return s
+}
+
+// toCompare returns a refused command for a comparison with its key's fingerprint. It returns nil if the type is nil or
+// does not fit, or if the command would need too much memory.
+func (n *Node) toCompare(of protoreflect.MessageDescriptor, payload []byte) proto.Message {
+	if of == nil || wire.Memory(dynamicpb.NewMessageType(of), payload) > int64(n.cfg.Limits.DecodedCommand)+copies*int64(len(payload)) {
+		return nil
+	}
+	m, err := wire.Read(of, payload)
+	if err != nil {
+		return nil
+	}
+	if _, unknown := model.UnknownField(m); unknown {
+		return nil
+	}
+	return m
 }
 
 // openRetry makes c look up the key of a refused command. It returns the refusal if there can be no such key.
 func (n *Node) openRetry(c *admission.Call, ref model.Ref, def *model.Definition, body *writv1.SubmitRequest, keyName string, refusal error) error {
 	refusal = n.unlessOutdated(def, refusal)
 	s := n.asRetry(body, keyName, refusal)
-	if s == nil || model.ReasonOf(refusal) != model.Invalid {
+	tooLarge := model.ReasonOf(refusal) == model.TooLarge
+	if s == nil || model.ReasonOf(refusal) != model.Invalid && !tooLarge {
 		return refusal
 	}
-	if h := def.Command(typeName(body.GetCommand())); h != nil {
+	switch h := def.Command(typeName(body.GetCommand())); {
+	case h == nil:
+	case !tooLarge:
 		s.schema = fieldtype.Hash(h.Type.Descriptor())
+	case s.command == nil: // it may have been executed under a higher limit, whatever the schema
+		s.command = n.toCompare(h.Type.Descriptor(), body.GetCommand().GetValue())
 	}
 	s.def, c.Ref, c.Work = def, ref, s
 	return nil

@@ -35,15 +35,17 @@ const (
 )
 
 // Memory is a node's budget for work in progress (decision 0069). It consists of four equal pools, for the
-// small and the large work of each Class, so that none of these can starve another. Searches and calls to
-// sinks have further pools, because they hold their memory while they wait for other systems. It is safe for
-// concurrent use.
+// small and the large work of each Class, so that none of these can starve another. Searches, decoded
+// requests, JSON and calls to sinks have further pools, because they hold their memory while they wait for other
+// pools or systems. It is safe for concurrent use.
 type Memory struct {
 	limit    func() int64
 	heapFull func() bool
 	patience time.Duration
 	pools    [poolCount]Pool
 	searches Pool
+	requests Pool
+	json     Pool
 	window   commitWindow
 
 	mu        sync.Mutex
@@ -61,7 +63,7 @@ type sinkPool struct {
 // time given as patience. heapFull reports whether the measured heap is near its limit.
 func NewMemory(limit func() int64, heapFull func() bool, patience time.Duration) *Memory {
 	m := &Memory{limit: limit, heapFull: heapFull, patience: patience, sinks: map[sinkPool]*Pool{}}
-	m.searches.memory = m
+	m.searches.memory, m.requests.memory, m.json.memory = m, m, m
 	m.window.size.Store(open)
 	for i := range m.pools {
 		p := &m.pools[i]
@@ -81,6 +83,12 @@ func (m *Memory) Pool(class Class, bytes int64) *Pool {
 
 // Searches returns the pool for the large answers of lists and change streams. It makes only loans.
 func (m *Memory) Searches() *Pool { return &m.searches }
+
+// Requests returns the pool for commands and queries that are far larger once they are decoded. It makes only loans.
+func (m *Memory) Requests() *Pool { return &m.requests }
+
+// JSON returns the pool for converting large messages from and to JSON. It makes only loans.
+func (m *Memory) JSON() *Pool { return &m.json }
 
 // RequestForSink is like [Pool.Request], but uses a pool of the sink to.Kind, so that a sink that hangs delays no
 // other.
@@ -112,7 +120,7 @@ func (m *Memory) all(yield func(*Pool) bool) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if yield(&m.searches) {
+	if yield(&m.searches) && yield(&m.requests) && yield(&m.json) {
 		maps.Values(m.sinks)(yield)
 	}
 }

@@ -17,6 +17,8 @@ type Limits struct {
 	State   int
 	Event   int
 	Reply   int
+	// DecodedCommand limits the estimated memory of a new command or query that is far larger once it is decoded.
+	DecodedCommand int
 	// Rows is the maximum number of events that one command or event may emit.
 	Rows int
 	// Timers is the number of timers that one message may set, move or cancel.
@@ -73,6 +75,7 @@ func DefaultLimits() Limits {
 		State:           4 << 20,
 		Event:           4 << 20,
 		Reply:           4 << 20,
+		DecodedCommand:  64 << 20,
 		Rows:            1_000,
 		Timers:          1_000,
 		Entries:         10_000,
@@ -108,6 +111,7 @@ func (l Limits) Validate() error {
 		{"State", int64(l.State)},
 		{"Event", int64(l.Event)},
 		{"Reply", int64(l.Reply)},
+		{"DecodedCommand", int64(l.DecodedCommand)},
 		{"Rows", int64(l.Rows)},
 		{"Timers", int64(l.Timers)},
 		{"Entries", int64(l.Entries)},

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -12,6 +13,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/apipb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"writ/actors/entity"
@@ -66,10 +68,10 @@ func TestOverLimit(t *testing.T) {
 	}
 }
 
-// madeByHandler are the limits of what is known only when the handler has run.
+// madeByHandler are the limits of what is known only when the handler has run, or the key has been looked up.
 var madeByHandler = map[string]bool{
 	"entities.State": true, "entities.Event": true, "entities.Reply": true, "entities.Rows": true, "entities.Timers": true, "entities.Record": true,
-	"entities.Entries": true,
+	"entities.Entries": true, "entities.DecodedCommand": true,
 }
 
 // sizes are small limits of what is looked at in a command, or in what it makes.
@@ -99,6 +101,9 @@ func newLimitWorld(t *testing.T, limits node.Limits) *limitWorld {
 	l := &limitWorld{t: t, began: make(chan struct{}, 1000), free: make(chan struct{})}
 	k := entity.NewKind[*wrapperspb.StringValue]("bound")
 	entity.Handle(k, l.act)
+	entity.Handle(k, func(_ *entity.Context, s *wrapperspb.StringValue, _ *apipb.Api) (*wrapperspb.StringValue, error) {
+		return s, nil
+	})
 	entity.On(k, func(c *entity.Context, _ *wrapperspb.StringValue, e *wrapperspb.StringValue) error {
 		c.Emit(entity.To("bound", c.ID()), e) // for ever, but for the limit of hops
 		return nil
@@ -407,6 +412,10 @@ func limitRows() map[string]limitRow {
 		l.Entities.Command, l.Gateway.Command = 1000, 1000
 	}
 	return map[string]limitRow{
+		"entities.DecodedCommand": {func(l *node.Limits) { l.Entities.DecodedCommand = 100_000 }, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
+			req := command(l.t, "bound", "a", "list", &apipb.Api{Methods: slices.Repeat([]*apipb.Method{{}}, 5000)})
+			return req, submit(l.t.Context(), l.cl, req)
+		}},
 		"entities.Command": {nil, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
 			// The API has a limit of its own that is not above this one; a node that has
 			// a greater one may pass the command on.

@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"writ/base/model"
 	"writ/base/socket"
 	"writ/internal/api/httpapi"
 	"writ/internal/tools/adminclient"
@@ -103,6 +104,7 @@ func (n *Node) openWeb(health *http.ServeMux) error {
 	api := httpapi.New(httpapi.Config{
 		Service: n.entities, Catalog: n.lists, Registry: n.local.Registry, Limits: n.cfg.Limits.Gateway, Browsers: n.cfg.browsers(), Version: Version, Workers: n.workers,
 		ObserveBatched: n.metrics.ObserveBatched,
+		Reserve:        n.reserveForJSON,
 		Console:        console.New(console.Config{Conn: local, Registry: n.local.Registry, Node: n.cfg.ID, Cluster: n.cfg.Cluster, Version: Version}),
 	})
 	n.metrics.CollectWorkers(n.workers, n.apps)
@@ -152,4 +154,12 @@ func (w web) close() {
 		_ = port.server.Close()
 		_ = port.listener.Close() // in case the server never started
 	}
+}
+
+func (n *Node) reserveForJSON(ctx context.Context, owner model.Ref, bytes int64) (release func(), err error) {
+	p := n.local.Parts()
+	if p == nil {
+		return nil, model.Errorf(model.NotExecuted, "the node is still starting: retry")
+	}
+	return p.Runtime.ReserveForJSON(ctx, owner, bytes)
 }

@@ -44,6 +44,15 @@ type outcome struct {
 	Reply       any               `json:"reply,omitempty"`
 	Version     uint64            `json:"version,omitempty"`
 	AcceptedAt  time.Time         `json:"accepted_at,omitzero"`
+
+	release func() // returns the memory of the reply; it may be nil
+}
+
+// written must be called once the outcome, which may be nil, has been written.
+func (o *outcome) written() {
+	if o != nil && o.release != nil {
+		o.release()
+	}
 }
 
 // withStatus makes an outcome a problem document.

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"writ/actors/apps/remote"
@@ -49,6 +50,8 @@ type Config struct {
 	Workers *remote.Pool
 	// ObserveBatched is called for each command of a batch, with the status that it would have got alone. It may be nil.
 	ObserveBatched func(status int, took time.Duration)
+	// Reserve waits until the node has the memory for a conversion from or to JSON. It may be nil.
+	Reserve func(ctx context.Context, owner model.Ref, bytes int64) (release func(), err error)
 	// Version is the binary's version.
 	Version string
 }
@@ -60,6 +63,8 @@ type API struct {
 	// base is the parent of every request's context. Calling the field "interrupt" cancels it.
 	base      context.Context //nolint:containedctx // the lifetime of the API
 	interrupt context.CancelFunc
+	// waiting is the size of the messages that wait for Config.Reserve.
+	waiting atomic.Int64
 
 	mu       sync.Mutex
 	stopping bool // once it is set, new calls are refused

@@ -194,6 +194,7 @@ func (b *batched) Answer(err error) {
 	if observe := b.api.cfg.ObserveBatched; observe != nil {
 		observe(answer.httpStatus(), time.Since(b.began))
 	}
+	defer b.outcome.written()
 	b.line, b.outcome = nil, nil
 	b.answers <- append(text, '\n')
 }

@@ -68,11 +68,11 @@ func kindParameter(name string) (typ, text string) {
 // search holds the validated parameters of a GET request on a kind, such as a request to list or count its
 // entities.
 type search struct {
-	kind string
+	tenant, kind string
 	url.Values
 }
 
-func (a *API) ofKind(w http.ResponseWriter, r *http.Request, path string) error {
+func (a *API) ofKind(w http.ResponseWriter, r *http.Request, tenant, path string) error {
 	path, _ = url.PathUnescape(path) // the server has checked the escapes
 	kind, _, _ := strings.Cut(path, ":")
 	all := kindRoutes()
@@ -87,7 +87,7 @@ func (a *API) ofKind(w http.ResponseWriter, r *http.Request, path string) error 
 	if err != nil {
 		return err
 	}
-	return all[i].serve(a, w, r, search{kind, values})
+	return all[i].serve(a, w, r, search{tenant, kind, values})
 }
 
 func checkKindParameter(name, text string) error {
@@ -152,6 +152,11 @@ func (a *API) list(w http.ResponseWriter, r *http.Request, s search) error {
 	res, err := a.cfg.Catalog.List(r.Context(), &writv1.ListRequest{
 		Selection: s.selection(), Consistency: s.consistency(), States: s.flag("states"), PageSize: s.number("page_size"), PageToken: s.Get("page_token"),
 	})
+	release, refusal := a.reserveForPage(r.Context(), s, messagesOf(res.GetEntities(), (*writv1.Entity).GetState))
+	if refusal != nil {
+		return refusal
+	}
+	defer release()
 	return found(w, r, err, stored.Page{
 		Entities: a.entitiesJSON(s, res.GetEntities()), Next: res.GetNextPageToken(), Age: res.GetAge().AsDuration().Seconds(), Unindexed: res.GetUnindexed(),
 	})
@@ -167,6 +172,11 @@ func (a *API) show(w http.ResponseWriter, r *http.Request, s search) error {
 		Entity: &writv1.EntityRef{Kind: s.kind, Id: s.Get("id")}, Consistency: s.consistency(), Limit: s.number("limit"),
 		Table: s.Get("table"), TableFrom: stored.ParseKey(s.Get("table_from")),
 	})
+	release, refusal := a.reserveForPage(r.Context(), s, append(messagesOf(res.GetEntries(), (*writv1.ShowResponse_Entry).GetValue), res.GetEntity().GetState()))
+	if refusal != nil {
+		return refusal
+	}
+	defer release()
 	h := stored.CommandHistoryOf(res, a.messageJSON(s.kind, res.GetEntity().GetState()))
 	h.Entries = stored.EntriesOf(res, func(value *anypb.Any) any { return a.messageJSON(s.kind, value) })
 	return found(w, r, err, h)

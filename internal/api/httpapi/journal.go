@@ -14,6 +14,11 @@ func (a *API) journal(w http.ResponseWriter, r *http.Request, s search) error {
 	res, err := a.cfg.Catalog.ReadJournal(r.Context(), &writv1.ReadJournalRequest{
 		Entity: &writv1.EntityRef{Kind: s.kind, Id: s.Get("id")}, Journal: s.Get("journal"), Cursor: s.Get("cursor"), FromSequence: from, PageSize: s.number("page_size"),
 	})
+	release, refusal := a.reserveForPage(r.Context(), s, messagesOf(res.GetEntries(), (*writv1.JournalEntry).GetEvent))
+	if refusal != nil {
+		return refusal
+	}
+	defer release()
 	page := stored.JournalPage{Entries: []stored.JournalEntry{}, Cursor: res.GetCursor(), First: res.GetFirstSequence(), Last: res.GetLastSequence()}
 	for _, e := range res.GetEntries() {
 		page.Entries = append(page.Entries, stored.JournalEntry{

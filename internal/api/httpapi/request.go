@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -172,7 +173,7 @@ func (a *API) body(r *http.Request) ([]byte, error) {
 
 // message reads a body as the message that a handler takes. If a command does not fit its kind's current
 // version, message sets c.refusal, and returns a command that can only be replayed.
-func (a *API) message(c *call, read func() ([]byte, error)) (*anypb.Any, error) {
+func (a *API) message(ctx context.Context, c *call, read func() ([]byte, error)) (*anypb.Any, error) {
 	body, err := read()
 	if err != nil {
 		return nil, err
@@ -185,6 +186,11 @@ func (a *API) message(c *call, read func() ([]byte, error)) (*anypb.Any, error) 
 		return nil, err
 	}
 	defer leave()
+	release, err := a.reserve(ctx, conversion{owner: c.owner(), needed: commandjson.DecodingCost(body) - int64(commandjson.Cost(body))})
+	if err != nil {
+		return nil, err
+	}
+	defer release()
 	if len(body) == 0 && (c.handler == nil || c.handler.Type.Descriptor().Fields().Len() == 0) {
 		body = []byte("{}")
 	}

@@ -115,7 +115,7 @@ func (a *API) client(w http.ResponseWriter, r *http.Request, path string) error 
 		return a.batch(w, r.WithContext(ctx), id.Tenant)
 	}
 	if r.Method == http.MethodGet && path != "" && !strings.Contains(path, "/") {
-		return a.ofKind(w, r.WithContext(ctx), path)
+		return a.ofKind(w, r.WithContext(ctx), id.Tenant, path)
 	}
 	rt, parts, found := findRoute(path)
 	if !found {
@@ -269,6 +269,7 @@ func (a *API) submit(w http.ResponseWriter, r *http.Request, c *call) error {
 	if err != nil {
 		return err
 	}
+	defer o.written()
 	if o.Replayed {
 		w.Header().Set(replayedHeader, "true")
 	}
@@ -283,24 +284,35 @@ func (a *API) execute(ctx context.Context, c *call, body func() ([]byte, error))
 	}); err != nil {
 		return outcome{}, err
 	}
-	command, err := a.message(c, body)
+	res, err := a.send(ctx, c, body)
 	if err != nil {
 		return outcome{}, err
+	}
+	release, err := a.reserveForReply(ctx, c, res)
+	if err != nil {
+		return outcome{}, err
+	}
+	o := a.outcomeOf(c.entity.GetKind(), c.encoding, res)
+	o.release = release
+	if rejection := rpc.RejectionOf(res); rejection != nil {
+		o = o.withStatus(rejectionStatus(rejection))
+	}
+	return o, nil
+}
+
+// send reads a command, and sends it to its entity.
+func (a *API) send(ctx context.Context, c *call, body func() ([]byte, error)) (*writv1.SubmitResponse, error) {
+	command, err := a.message(ctx, c, body)
+	if err != nil {
+		return a.recall(ctx, c, err)
 	}
 	res, err := a.cfg.Service.SubmitAs(ctx, c.caller.Tenant, c.caller.Caller(), &writv1.SubmitRequest{
 		Entity: c.entity, IdempotencyKey: c.key, Command: command, IssuedAt: c.issuedAt, IfVersion: c.ifVersion, NoWait: c.noWait,
 	})
 	if refusal := a.cfg.Service.Reauthorize(ctx, c.caller, auth.Write, c.entity.GetKind()); refusal != nil {
-		return outcome{}, refusal
+		return nil, refusal
 	}
-	if err != nil {
-		return outcome{}, c.refused(err)
-	}
-	o := a.outcomeOf(c.entity.GetKind(), c.encoding, res)
-	if rejection := rpc.RejectionOf(res); rejection != nil {
-		o = o.withStatus(rejectionStatus(rejection))
-	}
-	return o, nil
+	return res, c.refused(err)
 }
 
 func (a *API) read(w http.ResponseWriter, r *http.Request, c *call) (err error) {
@@ -309,14 +321,15 @@ func (a *API) read(w http.ResponseWriter, r *http.Request, c *call) (err error) 
 		req.Consistency = writv1.Consistency_STALE
 	}
 	if c.handler != nil {
-		if req.Query, err = a.message(c, func() ([]byte, error) { return a.body(r) }); err != nil {
+		if req.Query, err = a.message(r.Context(), c, func() ([]byte, error) { return a.body(r) }); err != nil {
 			return err
 		}
 	}
-	res, err := a.cfg.Service.Read(r.Context(), req)
+	res, release, err := a.readReserved(r.Context(), c, req)
 	if err != nil {
-		return rpc.FromStatus(r.Context(), err, true)
+		return err
 	}
+	defer release()
 	answer := reading{State: new(a.encoded(c.entity.GetKind(), c.encoding, res.GetState())), Version: res.GetVersion(), Exists: res.Exists}
 	if c.handler != nil {
 		answer.State, answer.Reply = nil, answer.State
@@ -343,6 +356,11 @@ func (a *API) ask(ctx context.Context, w http.ResponseWriter, c *call, ask func(
 	if err != nil {
 		return c.refused(rpc.FromStatus(ctx, err, true))
 	}
+	release, err := a.reserveForReply(ctx, c, res.GetOutcome())
+	if err != nil {
+		return err
+	}
+	defer release()
 	// Unless the key has an outcome or was cancelled, answer that it is unknown whether the command was
 	// executed. A command with this key may still be in transit.
 	answer := outcome{Executed: "unknown"}

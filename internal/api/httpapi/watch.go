@@ -42,6 +42,11 @@ func (a *API) watch(w http.ResponseWriter, r *http.Request, s search) error {
 	}
 	req := &writv1.WatchRequest{Kind: s.kind, Id: s.Get("id"), Cursor: cmp.Or(r.Header.Get("Last-Event-ID"), s.Get("cursor")), Existing: s.flag("existing")}
 	err := a.cfg.Catalog.Changes(ctx, req, func(batch *writv1.WatchResponse) error {
+		release, err := a.reserve(ctx, a.conversionOf(s.owner(), s.encoding(), messagesOf(batch.GetEntities(), (*writv1.Entity).GetState)...))
+		if err != nil {
+			return err
+		}
+		defer release()
 		return event("id: "+batch.GetCursor(), stored.Changes{Entities: a.entitiesJSON(s, batch.GetEntities()), Cursor: batch.GetCursor(), CaughtUp: batch.GetCaughtUp()})
 	})
 	if !begun {

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"writ/actors/apps/stored"
 	"writ/base/fieldtype"
 	"writ/base/model"
 	"writ/base/task"
@@ -107,13 +108,17 @@ func (s *Service) upgraded(kind string, entities []*writv1.Entity) []*writv1.Ent
 	if def == nil || len(entities) == 0 {
 		return entities
 	}
-	current := typePrefix + string(proto.MessageName(def.NewState()))
-	rewrites := fieldtype.Rewrites(def.NewState().ProtoReflect().Descriptor())
+	of := def.NewState().ProtoReflect().Descriptor()
+	current, rewrites := typePrefix+string(of.FullName()), fieldtype.Rewrites(of)
 	for _, e := range entities {
 		if e.GetState() == nil || (e.GetState().GetTypeUrl() == current && !rewrites) {
 			continue
 		}
-		if state, err := stateOf(def, e); err == nil {
+		if e.GetState().GetTypeUrl() == current {
+			if data, err := stored.Normalized(of, e.GetState().GetValue()); err == nil {
+				e.State.Value = data
+			}
+		} else if state, err := stateOf(def, e); err == nil {
 			fieldtype.Normalize(state)
 			_ = e.GetState().MarshalFrom(state) // on failure the state stays unchanged
 		}

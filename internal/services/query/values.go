@@ -5,9 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/types/dynamicpb"
 
 	"writ/actors/apps/journal"
 	"writ/actors/apps/saga"
@@ -15,6 +13,7 @@ import (
 	"writ/base/fieldtype"
 	"writ/base/model"
 	"writ/base/record"
+	"writ/base/wire"
 	"writ/internal/api/route"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -132,8 +131,8 @@ func (s *valueScan) check(place, key, message string, data []byte) {
 	if d == nil {
 		return
 	}
-	m := dynamicpb.NewMessage(d)
-	if proto.Unmarshal(data, m) != nil {
+	m, err := wire.Read(d, data)
+	if err != nil {
 		return
 	}
 	for _, v := range fieldtype.CheckStored(m) {

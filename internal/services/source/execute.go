@@ -11,6 +11,7 @@ import (
 	"writ/base/commandjson"
 	"writ/base/fieldtype"
 	"writ/base/model"
+	"writ/base/wire"
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
@@ -30,8 +31,8 @@ func execute(def *model.Definition, c *model.Run, state, event proto.Message) er
 	}
 	// Decode into the handler's own message type instead of looking the type up by name. The command may have
 	// been sent under a former name, for which this binary has no type.
-	command := h.Type.New().Interface()
-	if err := proto.Unmarshal(carried.GetCommand().GetValue(), command); err != nil {
+	command, err := wire.DecodeStored(h.Type, carried.GetCommand().GetValue())
+	if err != nil {
 		return model.Reject(model.NotFound, "UNKNOWN_COMMAND", "this node cannot decode the command %s", name)
 	}
 	if path, found := model.DropReserved(command); found {
@@ -48,7 +49,6 @@ func execute(def *model.Definition, c *model.Run, state, event proto.Message) er
 		return model.Reject(model.PermissionDenied, "PRIVATE_COMMAND", "source %s may not send the private command %s", from.Source, name)
 	}
 	c.SetCaller(&from)
-	var err error
 	for _, v := range fieldtype.CheckInput(command) {
 		err = errors.Join(err, &model.FieldError{Field: v.Path, Problem: v.Problem})
 	}
