@@ -128,10 +128,12 @@ func recordAt(data []byte, at int) (r record) {
 		return r
 	}
 	r = record{number: number, wire: wire, value: at + n, content: at + n}
-	if n = protowire.ConsumeFieldValue(number, wire, data[r.value:]); n >= 0 {
-		r.end = r.value + n
+	n = protowire.ConsumeFieldValue(number, wire, data[r.value:])
+	if n < 0 {
+		return r
 	}
-	if n >= 0 && wire == protowire.BytesType {
+	r.end = r.value + n
+	if wire == protowire.BytesType {
 		_, n = protowire.ConsumeVarint(data[r.value:])
 		r.content += n
 	}

@@ -274,7 +274,8 @@ func (n *Node) ReadStale(number uint32, tenant string, body *writv1.ReadRequest)
 	rec, size, err := store.EntityWithin(q.ref, smallState)
 	// The size of a state is known before it is read, and its weight before it is decoded.
 	for reserved := int64(0); err == nil; rec, err = store.Entity(q.ref) {
-		if size = max(size, weightOfState(q.def, rec.GetState().GetData())); size <= reserved+smallState {
+		size = max(size, weightOfState(q.def, rec.GetState().GetData()))
+		if size <= reserved+smallState {
 			break
 		}
 		if err := q.awaitMemory(WorkBytes(size)); err != nil {
