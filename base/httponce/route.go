@@ -198,6 +198,8 @@ func (w *watch) gotConn(info httptrace.GotConnInfo) {
 }
 
 // closeIdle closes the idle connections, which have probably met the same fate as a lost one.
+//
+// Busy ones stay open, because a payment that has arrived may be waiting for its reply.
 func closeIdle(base http.RoundTripper) {
 	if t, ok := base.(interface{ CloseIdleConnections() }); ok {
 		t.CloseIdleConnections()
@@ -228,6 +230,8 @@ func (r *route) end(w *watch, answered, broken bool) (again bool) {
 }
 
 // detour gives the request a transport of its own, which can race a name's addresses. It reports whether that is possible.
+//
+// Offering such a transport to callers would not do, because programs pass their own, with its proxy and certificates.
 func (r *route) detour(race bool) bool {
 	usual, ok := r.base.(*http.Transport)
 	if !ok || r.detoured {

@@ -13,6 +13,9 @@ import (
 // This file encodes and applies the meta group's Raft commands, which change the meta state. A command is a
 // compare-and-set on the state's version. It holds a patch with the differences, which works on any field, by
 // reflection. A command of a format below 4 holds the whole next state.
+//
+// A patch of the encoded bytes would need the same encoding in all versions, which protobuf does not promise. A node
+// that does not know a patched field stops, so each new field of the meta state must wait for its format.
 
 // ErrOutdated is the result of a command that was computed from a different version of the state than the
 // current one.

@@ -44,6 +44,8 @@ func Fingerprint(command proto.Message) []byte { return new(walker).command(comm
 // Fingerprints returns the command's [Fingerprint]. If the command contains a google.protobuf.Any that could
 // be unpacked, it appends a second fingerprint, in which the Any is hashed as raw bytes. A binary that lacks
 // the message type inside the Any can still match that second fingerprint.
+//
+// Hashing every Any as bytes would not do: a client that serializes it again for a retry may reorder its maps.
 func Fingerprints(command proto.Message) []byte {
 	w := new(walker)
 	sum := w.command(command)

@@ -23,7 +23,9 @@ func Dial(ctx context.Context, address string) (net.Conn, error) { return Dialer
 // DialHTTP is Dial in the form of http.Transport.DialContext.
 func DialHTTP(ctx context.Context, _, address string) (net.Conn, error) { return Dial(ctx, address) }
 
-// Dialer opens the TCP connections of all of Writ's own clients. It races the addresses of a name (decision 0109).
+// Dialer opens the TCP connections of all of Writ's own clients. It races the addresses of a name.
+//
+// A slow attempt continues while another joins it. A shorter timeout would also end the slow attempts that succeed.
 type Dialer struct {
 	// Timeout limits a dial from the end of its lookup. 0 means no limit.
 	Timeout time.Duration

@@ -25,6 +25,9 @@ const (
 //
 // It keeps a slack that the operator has chosen, for example with systemd's TimerSlackNSec. A binary that uses
 // cgo needs the capability CAP_SYS_NICE.
+//
+// Hiding the sync from Go's scheduler would also end the polling, but a disk that hangs would then stop the whole node
+// at the next garbage collection.
 func CoalesceTimers() error {
 	slack, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0)
 	if err != nil || time.Duration(slack) != kernelSlack {

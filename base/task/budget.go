@@ -11,6 +11,10 @@ import (
 // The budget of a node under full load is the time of one worker: on average, at most one step of background work runs at
 // once. A step's time includes its waits for a CPU and for the disk, so the work slows down when either is scarce. Each
 // class may use a share of that time. The budget and the shares grow as the load falls.
+//
+// A budget of disk operations would need an option, because a node cannot know what its volume allows. A share that
+// rises with the lag would soon let a million timers for one midnight run unpaced. And the latency of commands is no
+// guide, because a node that starts with a backlog does not know its usual one.
 
 const (
 	// busyBatches is the number of steps into which a busy node divides a batch. Commands wait behind at most one.

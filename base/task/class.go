@@ -8,7 +8,7 @@ import (
 // Class says how urgent a step is, and so how much of the node's budget it may use.
 type Class int
 
-// These are the classes of work. Decision 0101 has the same table.
+// These are the classes of work.
 const (
 	Bulk        Class = iota // work that reads much data: rebuilds, counts, lists, mirrors, splits and backups
 	Due                      // backlogs that activate entities: timers, expiry, purges and retention

@@ -1,4 +1,4 @@
-// Package task runs and schedules a node's background work, such as cleanup, scans and copies (decisions 0064 and 0101).
+// Package task runs and schedules a node's background work, such as cleanup, scans and copies.
 //
 // A task is a function that does one short step from a position, and returns the next position. The runner
 // keeps that position, yields to clients between steps, retries failed steps, and counts the progress.

@@ -17,6 +17,12 @@ import (
 // replaced, and the server must not have lost commits. A position records which transactions have been read,
 // by their ids. A server that has lost commits reuses their ids, so new rows would look as if they had
 // already been read.
+//
+// A server reuses only ids above all that it knows. So if it still has the row with the highest txid that was read, no
+// id up to that one was reused. The end of its log is poor evidence, because a busy primary is always ahead of its
+// standby. A lost commit can go unnoticed if the anchors survive, which is why every failover is listed as a problem.
+// No row is skipped then. Rows are skipped only if all anchors were lost, new rows equal them in id, txid and content,
+// and the checks in failover.go miss that.
 
 // tableState describes the table and its server, as seen in one snapshot.
 type tableState struct {

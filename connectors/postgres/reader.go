@@ -32,6 +32,10 @@ const (
 //
 // Rows that are written under the same row lock arrive in commit order, because a transaction that waited for
 // the lock commits after its holder and gets a higher id.
+//
+// The order of transaction ids would not do: a transaction gets its id at its first write, before it waits for a lock,
+// so a withdrawal could overtake its deposit. A replication slot has the order of all commits, but fills the database's
+// disk while Writ is away.
 type reader struct {
 	URL   connectors.Secret `json:"url" need:"the secret that holds the connection string, as \"secret:NAME\""`
 	Table string            `json:"table" need:"the name of the outbox table, as in SQL"`

@@ -18,7 +18,7 @@ import (
 // has voted. It may be the only record of acknowledged commands, so its file and log are kept.
 //
 // The replica cannot leave its group, because the copy's node needs its vote to return. It stays a voter under the same
-// generation, and fetches the leader's data. See docs/internals/decisions/0108-copies-of-disks.md.
+// generation, and fetches the leader's data.
 
 const (
 	// divergedDirs names the directories of kept replicas. Each looks like a data directory, so that [Salvage] reads it.

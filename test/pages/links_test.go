@@ -79,10 +79,8 @@ func TestPagesNamePathsThatExist(t *testing.T) {
 func TestEveryPageIsInAnIndex(t *testing.T) {
 	walkPages(t, func(page, _ string) {
 		dir := "docs/"
-		for _, part := range []string{"docs/internals/", "docs/internals/decisions/"} {
-			if strings.HasPrefix(page, part) && page != part+"README.md" {
-				dir = part
-			}
+		if part := "docs/internals/"; strings.HasPrefix(page, part) && page != part+"README.md" {
+			dir = part
 		}
 		name, inManual := strings.CutPrefix(page, dir)
 		if inManual && name != "README.md" && !strings.Contains(read(t, dir+"README.md"), "]("+name+")") {

@@ -17,7 +17,7 @@
 // TestProgressDuringFaults holds one fault in place and demands progress while it lasts,
 // with the real choice of paths (internal/api/mesh).
 //
-// All choices of the world come from a seed; a failing seed is printed with the hash
-// of its history, and SIM_SEED=n runs it alone. Decision 13 says how exactly
-// a seed repeats.
+// All choices of the world come from a seed; a failing seed is printed with the hash of its history, and SIM_SEED=n
+// runs it alone. A few seeds in a thousand have a second history: two messages for one entity become runnable at the
+// same instant, and Go's scheduler picks their order.
 package sim

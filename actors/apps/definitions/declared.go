@@ -13,6 +13,9 @@ import (
 // Declarations holds the settings of sinks or sources that a binary declares in code, as one JSON object per
 // name. They are never stored in the cluster. Each node merges the operator's stored definition into the
 // declaration in its own binary.
+//
+// Settings thus move with the handlers, in a deploy and in a rollback, and nodes of two versions cannot overwrite each
+// other's.
 type Declarations map[string]string
 
 // Declarer is a [Class] whose sinks or sources can have some of their settings declared in code. The methods

@@ -22,5 +22,7 @@
 // Each tenant has one internal entity, the ledger, that decides which revisions serve. The ledger also counts
 // the entries that were removed before a revision received them (ledger.go).
 //
-// Decision 0040 gives the reasons.
+// The serving revision only increases, so a leader with stale information can only delay a switch. The ledger refuses a
+// switch if entries were lost, because the old revision may be the only data that includes them. Entries age by log
+// time, because a wrong wall clock would remove them early.
 package journal

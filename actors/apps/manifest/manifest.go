@@ -54,6 +54,8 @@ type App struct {
 
 // Hash returns the hash that identifies a manifest. The argument is the line of JSON that the application
 // prints as its manifest, without the newline.
+//
+// It covers the printed bytes, so that no library needs a canonical form of JSON or of descriptors.
 func Hash(line []byte) string {
 	sum := sha256.Sum256(line)
 	return hex.EncodeToString(sum[:])

@@ -31,8 +31,8 @@ const (
 	Unrecorded                // likewise, but its ledger is too full to say so, and the next leader takes it over
 )
 
-// Custody is a leader's hold on the function of one attempt (decision 0102). The sink sets the fields, passes it to
-// [Pool.Call] in the context, and ends it with Settle. Its methods are safe for concurrent use.
+// Custody is a leader's hold on the function of one attempt. The sink sets the fields, passes it to [Pool.Call] in the
+// context, and ends it with Settle. Its methods are safe for concurrent use.
 type Custody struct {
 	// Ticket names the attempt among all that a worker can ever get. Without one, nobody can take the function over.
 	Ticket string

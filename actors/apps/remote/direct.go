@@ -9,8 +9,8 @@ import (
 )
 
 // A saga's node can call a function although another node leads the call's ledger. Only that node can wait for a late
-// reply. So at the timeout, the saga's node passes the function on: it releases the call, and the ledger's node takes it
-// over (decision 0092).
+// reply. So at the timeout, the saga's node passes the function on: it releases the call, and the ledger's node takes
+// it over.
 
 // reclaimInterval is how often a node restarts the time after which a worker stops a function that was passed on.
 const reclaimInterval = workerproto.OrphanTime / 3

@@ -23,7 +23,7 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// directCalls is the part of an activation that makes the first attempt at its sagas' calls to sinks (decision 0092).
+// directCalls is the part of an activation that makes the first attempt at its sagas' calls to sinks.
 //
 // The step's commit puts the call's event into the outbox, with the record of the attempt. This leadership does not
 // deliver that event. One more commit holds the result:

@@ -40,7 +40,7 @@ func WorkBytes(size int64) int64 { return copies * (size + itemBytes) }
 
 // memory is the part of an activation that reserves the bytes of its work from the node's budget. A call
 // that finds no room waits, with the later calls of its class behind it. The activation joins the queue of a
-// pool only once it holds nothing, so waiting cannot deadlock (decision 0069).
+// pool only once it holds nothing, so waiting cannot deadlock.
 type memory struct {
 	a *activation
 	// pool is the pool of the activation's reservation. It is nil until the first call.

@@ -34,10 +34,14 @@ const (
 	poolCount = 1 << poolBits
 )
 
-// Memory is a node's budget for work in progress (decision 0069). It consists of four equal pools, for the
-// small and the large work of each Class, so that none of these can starve another. Searches, decoded
-// requests, JSON and calls to sinks have further pools, because they hold their memory while they wait for other
-// pools or systems. It is safe for concurrent use.
+// Memory is a node's budget for work in progress. It consists of four equal pools, for the small and the large work of
+// each Class, so that none of these can starve another. Searches, decoded requests, JSON and calls to sinks have
+// further pools, because they hold their memory while they wait for other pools or systems. It is safe for concurrent
+// use.
+//
+// Waiting cannot deadlock. An activation joins a queue only when it holds nothing. While it holds memory, it waits only
+// for a handler, the Raft log or a flush, and none of these reserves any. The holders of the further pools may wait for
+// an activation's pool, but no activation waits for theirs.
 type Memory struct {
 	limit    func() int64
 	heapFull func() bool

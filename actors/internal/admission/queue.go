@@ -11,8 +11,8 @@ import (
 )
 
 // Queue holds the calls that wait for one entity, in one line for each Class. The shard actor adds calls, and the
-// activation takes them. They do not pass through the activation's mailbox, where they would hold up the results
-// of commits, and could not be refused while a handler runs (decision 0077).
+// activation takes them. They do not pass through the activation's mailbox, where they would hold up the results of
+// commits, and could not be refused while a handler runs.
 //
 // The zero value is empty. It is safe for concurrent use.
 type Queue struct {

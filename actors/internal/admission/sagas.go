@@ -38,9 +38,9 @@ type SagaName struct {
 // Destination is where a request goes. ID is empty for a sink, whose ids share their queue.
 type Destination struct{ Kind, ID string }
 
-// Sagas decides whether a node begins new sagas (decision 0093). The queues in which the requests of sagas wait are
-// spread over the cluster, but each answer says how long its request has waited. Sagas with the same first destinations
-// form a cohort, whose answers predict the wait of a new member.
+// Sagas decides whether a node begins new sagas. The queues in which the requests of sagas wait are spread over the
+// cluster, but each answer says how long its request has waited. Sagas with the same first destinations form a cohort,
+// whose answers predict the wait of a new member.
 //
 // The zero value is ready for use. It is safe for concurrent use.
 type Sagas struct {

@@ -31,7 +31,7 @@ type removal struct {
 	rewound time.Time
 }
 
-// removeFinished removes the next timelines and claims that are due (decision 0100).
+// removeFinished removes the next timelines and claims that are due.
 func (t *term) removeFinished(ctx context.Context, at removal) (removal, task.Result, error) {
 	began := time.Now()
 	result := task.Result{Class: task.Bookkeeping, Rest: task.UntilWoken}

@@ -42,10 +42,9 @@ type Page struct {
 	Inherited bool
 }
 
-// Backlog limits the memory of one shard's lanes during one term (decision 0070). A lane for which there is
-// no room is set aside: its relay forgets it, and its events wait in the stored outbox. The Backlog reads the
-// outbox in pages and resumes those lanes, with one backoff for each destination. A destination is a kind or
-// a sink.
+// Backlog limits the memory of one shard's lanes during one term. A lane for which there is no room is set aside: its
+// relay forgets it, and its events wait in the stored outbox. The Backlog reads the outbox in pages and resumes those
+// lanes, with one backoff for each destination. A destination is a kind or a sink.
 //
 // The invariant is that every active lane with events is busy in a relay, or will be found by a pass over the
 // outbox, or has an alarm, or belongs to an activation that has failed and will be restarted.

@@ -7,6 +7,10 @@
 // third node always dials directly, so a connection never has more than one intermediary.
 //
 // The mesh only chooses paths. Safety never depends on it.
+//
+// A probe shows only that connections open. It misses a link that drops only large packets, and a fault behind a proxy
+// that accepts connections itself. With TLS, each half of a tunnel has its own session, so the third node sees the
+// data.
 package mesh
 
 import (

@@ -4,8 +4,7 @@
 // connections a [Pool] keeps. A forwarded call is never forwarded again. Instead, the node that accepted it
 // follows one redirect.
 //
-// NOT_EXECUTED is returned only if the call certainly had no effect: the leader said so, or no byte of the
-// call was written to a connection. Any other failure is OUTCOME_UNKNOWN. The router retries after
-// NOT_EXECUTED. It retries a call of unknown outcome only once, and only if the leader stopped responding and
-// another has taken over (decision 0016).
+// NOT_EXECUTED is returned only if the call certainly had no effect: the leader said so, or no byte of the call was
+// written to a connection. Any other failure is OUTCOME_UNKNOWN. The router retries after NOT_EXECUTED. It retries a
+// call of unknown outcome only once, and only if the leader stopped responding and another has taken over.
 package route

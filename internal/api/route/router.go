@@ -136,6 +136,9 @@ func (r *Router) Changed() <-chan struct{} {
 // command without issued_at (see safeToRepeatLate). The new leader knows the keys of all executed commands,
 // so it cannot execute one twice. If that second attempt fails, Route returns OUTCOME_UNKNOWN, because the
 // first attempt may still have been executed.
+//
+// A broken connection is not retried in that way. A command that has crashed its leader would then crash the next one
+// too, before the first crash was counted.
 func (r *Router) Route(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	ref, err := CallRef(req)
 	if err != nil {

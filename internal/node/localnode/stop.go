@@ -18,8 +18,8 @@ import (
 	"writ/sharding"
 )
 
-// A stopping node hands its shards over early, but keeps its votes until their running calls are committed. It cannot know
-// whether the other voters are about to stop too (decision 0102).
+// A stopping node hands its shards over early, but keeps its votes until their running calls are committed. It cannot
+// know whether the other voters are about to stop too.
 
 const (
 	stopPoll = 100 * time.Millisecond

@@ -22,8 +22,9 @@ import (
 )
 
 const (
-	// MaxOffset is the tolerance for clock errors: the largest accepted jump of the local clock, and the
-	// largest accepted difference between two nodes' clocks.
+	// MaxOffset is the tolerance for clock errors: the largest accepted jump of the local clock, and the largest
+	// accepted difference between two nodes' clocks. It is generous, because stopping timers does more harm than firing
+	// them slightly early.
 	MaxOffset = 2 * time.Second
 	// DefaultStepHold is how long a clock must run steadily after a jump (a step) before it is trusted again.
 	// It is trusted earlier if a majority of the nodes' clocks agree with it.

@@ -1,10 +1,17 @@
 // Package jobs runs batch jobs, which send one command to many entities, rewrite them, or remove a tenant.
 //
-// One internal entity stores all jobs, and the node that leads its shard runs them. A job advances in steps.
-// Each step records the outcomes of the entities in progress, and stores the ids of the next entities with
-// the issued_at of their commands. A command is sent only after its entity's id has been stored. A new leader
-// therefore repeats exactly the commands that may have been sent, and the entities deduplicate them by their
-// idempotency keys. Decision 0048 has the reasons.
+// One internal entity stores all jobs, and the node that leads its shard runs them. A job advances in steps. Each step
+// records the outcomes of the entities in progress, and stores the ids of the next entities with the issued_at of their
+// commands. A command is sent only after its entity's id has been stored. A new leader therefore repeats exactly the
+// commands that may have been sent, and the entities deduplicate them by their idempotency keys.
+//
+// A job can outlast those keys. An entity that may have executed the command therefore keeps its issued_at for good, so
+// that a late retry gets EXPIRED instead of a second execution. A restore interrupts a job, because a backup's cut is
+// not consistent between a job's position and the commands that it has sent.
+//
+// Sending events instead would leave a lane and a mark for each entity, and a refusal would park that lane. A mark in
+// each entity would need another job to remove it. Ids come from a plain list and not from an index, in which an entity
+// whose value changes could appear twice.
 package jobs
 
 import (

@@ -16,7 +16,7 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// This file keeps a held webhook from running after a newer one for its entity (decision 0109).
+// This file keeps a held webhook from running after a newer one for its entity.
 
 const (
 	// intakePatience is how long a new webhook waits for each answer about the held ones, before it goes on without order.

@@ -13,6 +13,8 @@ import (
 
 // startupPeriod is the time after a replica has opened in which a scrub does not lead to a recount. Every crash is
 // followed by a scrub.
+//
+// A recount then would take much of a network volume's operations when the node needs them most.
 const startupPeriod = time.Hour
 
 // recountsApart is the time after which a recount with findings is repeated, as a multiple of its duration.

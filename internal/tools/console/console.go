@@ -31,6 +31,8 @@ const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src
 
 // ownHeader is an HTTP header that every request for data must have. It keeps pages of other origins out:
 // they would need a CORS preflight to send it, and the console never grants one.
+//
+// The token is in a header too, because a cookie would also be sent to every other port of the host.
 const ownHeader = "Writ-Console"
 
 // Config holds what the console needs.

@@ -6,4 +6,7 @@
 //
 // The static files are in the subdirectory "page". They only render the data; internal/tools/adminclient computes
 // explanations and previews.
+//
+// The page uses no framework, so that "go build" remains the only build step. An action sends the list of its preview
+// and not a filter, which could match lanes that the operator has not seen.
 package console

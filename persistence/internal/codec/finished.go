@@ -7,8 +7,11 @@ import (
 	"writ/persistence/internal/wire"
 )
 
-// The bucket of finished work holds the timelines and claims of sagas (decision 0100). It has the same keys as the
-// timers bucket, but each value in its index of due times is a [Digest].
+// The bucket of finished work holds the timelines and claims of sagas. It has the same keys as the timers bucket, but
+// each value in its index of due times is a [Digest].
+//
+// A removal therefore reads only that index. Generations, as for idempotency keys, would need no tombstones. But claims
+// change, a deletion must erase timelines, and both are due by the wall clock.
 
 // IsFinished reports whether a timer with the name of a timeline or a claim is one. A handler may have used the name
 // before it was reserved.

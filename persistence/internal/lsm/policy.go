@@ -28,6 +28,9 @@ type tiering struct {
 
 // tiering returns a rule that merges four runs of about the same size. A key generation that has stopped growing
 // ends up with one run instead, because each new key is tested against the runs of all generations.
+//
+// Tiered merges rewrite a record about half as often as leveled ones. The additional runs cost little, because their
+// filters pass very few absent keys.
 func (t *tree) tiering() tiering {
 	if t.settled {
 		return tiering{minRuns: 2, maxRatio: 32}

@@ -9,9 +9,8 @@ import (
 	"writ/sharding"
 )
 
-// This file applies the records that remove idle lanes and their applied marks (decision 0051). Each record
-// lists many lanes. A lane that has changed since the leader listed it is left alone, and does not fail the
-// record.
+// This file applies the records that remove idle lanes and their applied marks. Each record lists many lanes. A lane
+// that has changed since the leader listed it is left alone, and does not fail the record.
 
 // useTime returns the UsedAt value for a lane or an applied mark that is being used now. That is the log
 // time, or 0 if the shard's format has no such field yet.

@@ -1,4 +1,10 @@
-"""Applies a handler's changes to a stored text. An object that was read keeps what the model does not show."""
+"""Applies a handler's changes to a stored text. An object that was read keeps what the model does not show.
+
+A write merges three trees: the stored one, the value as it was read, and the new value. Wherever the last two agree
+within an object that was read, the first stays. Such an object is known by its identity or its mark, and never by its
+content or position: a new bank account must not inherit "verified" from the one that it replaces. Refusing to change
+a value with unknown keys would instead fail commands during every rolling restart that adds a key.
+"""
 
 import enum
 import functools

@@ -62,6 +62,9 @@ func groupOf(key []byte) (Key, bool) {
 
 // The value of a log entry consists of the format (u8), kind (u8), term (u64), eight unused bytes, a zero
 // byte, and the data.
+//
+// entryFormat does not follow the cluster's format. A new one may be written only after the active format has been
+// raised, or a node could not be rolled back.
 const (
 	entryFormat      = 1
 	entryHeaderBytes = 1 + 1 + 8 + 8 + 1

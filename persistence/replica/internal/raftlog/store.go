@@ -32,7 +32,7 @@ const (
 	// levels.
 	logCompactionThreshold = 16
 	logBaseBytes           = 1 << 30
-	logFormat              = pebble.FormatValueSeparation // the newest stable format of pebble 2.1
+	logFormat              = pebble.FormatValueSeparation // of pebble 2.1; raise it only behind a format, or a rollback fails
 	// FailedCloseTimeout limits how long Close waits for a store that has failed.
 	FailedCloseTimeout = 2 * time.Second
 	// slowDisk is the duration of a write or sync that causes a warning.
