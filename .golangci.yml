@@ -112,7 +112,7 @@ linters:
             - "**/test/check/*.go"
           allow: [
             writ/actors/client$, writ/connectors$, writ/connectors/, writ/base/credential$, writ/base/format$, writ/base/testutil$,
-            writ/internal/tools/process$, writ/proto/, writ/test/,
+            writ/internal/tools/process$, writ/internal/tools/process/processtest$, writ/proto/, writ/test/,
           ]
           deny: *others
         no-grpc-in-the-core:

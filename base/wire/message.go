@@ -108,10 +108,11 @@ func (m *message) ProtoReflect() protoreflect.Message         { return m }
 func (m *message) Interface() protoreflect.ProtoMessage       { return m }
 func (m *message) Descriptor() protoreflect.MessageDescriptor { return m.layout.desc }
 func (m *message) Type() protoreflect.MessageType             { return dynamicpb.NewMessageType(m.layout.desc) }
-func (m *message) New() protoreflect.Message                  { return dynamicpb.NewMessage(m.layout.desc) }
-func (m *message) IsValid() bool                              { return m.values != nil }
-func (m *message) GetUnknown() protoreflect.RawFields         { return m.unknown }
-func (*message) ProtoMethods() *protoiface.Methods            { return &methods }
+
+func (m *message) New() protoreflect.Message          { return dynamicpb.NewMessage(m.layout.desc) }
+func (m *message) IsValid() bool                      { return m.values != nil }
+func (m *message) GetUnknown() protoreflect.RawFields { return m.unknown }
+func (*message) ProtoMethods() *protoiface.Methods    { return &methods }
 
 func (m *message) Has(d protoreflect.FieldDescriptor) bool {
 	return m.values != nil && m.values[d.Index()].IsValid()

@@ -108,7 +108,7 @@ func testExportOfAClusterAndOfItsBackup(t *testing.T) {
 
 // An export of more than a page stops looking for tables if the kind has none, but finds a single one.
 func TestExportFindsARareTable(t *testing.T) {
-	virtual.Test(t, func(t *testing.T) { //nolint:thelper // the test itself
+	virtual.Test(t, func(t *testing.T) {
 		c := operate(t, 1, exportKinds, twoShards)
 		for i := range 1010 {
 			entitytest.Call(t, c.Client(), exportAdd(), fmt.Sprint(i), &tally{})

@@ -111,7 +111,7 @@ func TestForcedRecoveryInterruptsTheJobsThatItMayHaveCut(t *testing.T) {
 		oldDir, dir := t.TempDir(), t.TempDir()
 		old := operate(t, 1, account.Kinds, on(oldDir), func(cfg *node.Config) { cfg.Shards = 2 })
 		changeAllShards := func(key string) {
-			for _, id := range strings.Fields("a b c d e f g h") {
+			for id := range strings.FieldsSeq("a b c d e f g h") {
 				old.try(strings.Replace(depositWithKey, "alice", id, 1), key).says(t, 0, "executed")
 			}
 		}

@@ -242,7 +242,7 @@ func testChangedIndexFunctionRebuildsItsIndex(t *testing.T) {
 	readsAll := func(f func()) bool {
 		calls.Store(0)
 		f()
-		time.Sleep(70 * time.Second)
+		<-time.After(70 * time.Second)
 		return calls.Load() >= entities
 	}
 	wantRare := func(value string) {

@@ -22,7 +22,7 @@ func TestClusterServesAfterALongOutage(t *testing.T) {
 		}
 		deposit("before")
 		c.stop()
-		time.Sleep(30 * 24 * time.Hour)
+		<-time.After(30 * 24 * time.Hour)
 
 		c.conf = func(cfg *node.Config) { cfg.Init = false }
 		c.start()
