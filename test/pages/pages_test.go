@@ -47,7 +47,7 @@ func TestPagesNameTestsThatExist(t *testing.T) {
 		for _, name := range testName.FindAllString(text, -1) {
 			named++
 			with, open := strings.CutSuffix(name, "…")
-			if !tests[name] && (!open || !begins(with)) {
+			if !tests[name] && (!open || !begins(with)) && name != "TestClient" { // a class of FastAPI
 				t.Errorf("%s names %s, which is no test", path, name)
 			}
 		}

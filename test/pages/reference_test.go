@@ -17,7 +17,7 @@ func TestReferenceIsComplete(t *testing.T) {
 		"metrics.md":     regexp.MustCompile(`"(writ_[a-z0-9_]+)",\s+(?:Help: +)?"`),
 		"environment.md": regexp.MustCompile(`(?:env:|env\(|Env\(|Variable += )"([A-Z][A-Z0-9_]+)[",]`),
 	}
-	testHelpers := regexp.MustCompile(`/(fault|wait|processtest|suite)/`)
+	testHelpers := regexp.MustCompile(`/(fault|testutil|processtest)/`)
 	for page, pattern := range patterns {
 		defined, found := read(t, "docs/reference/"+page), 0
 		for _, dir := range []string{"actors", "base", "cmd", "connectors", "internal", "persistence", "sharding"} {
