@@ -37,6 +37,9 @@ func TestGuidesShowEachLanguage(t *testing.T) {
 			if info == "ts" && filepath.Base(page) == "grpc.md" {
 				continue // the tests have no gRPC library for Node.js
 			}
+			if info == "go" && filepath.Base(page) == "recipes.md" {
+				continue // its application is written in the other two
+			}
 			if strings.Contains(written, "```"+info+"\n") {
 				t.Errorf("%s has a %s block without a source: see \"Code in the manual\" in CONTRIBUTING.md", page, language)
 			} else if label := "[" + language + "]("; strings.Count(text, label) == strings.Count(written, label) {
