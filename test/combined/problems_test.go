@@ -93,6 +93,9 @@ func (w *world) checkNoProblems(lanes []*nodev1.LaneInfo) error {
 	if w.application.processor.wasDown() {
 		caused = append(caused, problem.SinkFailing)
 	}
+	if len(w.application.notices.sent) > 0 { // a receiver stays listed for minutes after its last failure
+		caused = append(caused, problem.ReceiversFailing)
+	}
 	if w.was(clusterWindowChanged|kindWindowChanged, w.start, time.Now()) { // the nodes keep their flags
 		caused = append(caused, problem.ContractDiffers)
 	}
