@@ -42,6 +42,8 @@ type header struct {
 	Manifests []string `json:"manifests,omitempty"`
 	Version   int      `json:"version,omitempty"`
 	Force     bool     `json:"force,omitempty"`
+	// Manifest can replace Manifests in the first frame of a test with one app.
+	Manifest string `json:"manifest,omitempty"`
 
 	Kind     string                `json:"kind,omitempty"`
 	ID       string                `json:"id,omitempty"`
@@ -134,6 +136,8 @@ func Main(in io.Reader, out io.Writer, seed uint32) error {
 	switch {
 	case err != nil:
 		return fmt.Errorf("this subcommand is for the class Runtime of the Python and TypeScript libraries: %w", err)
+	case first.Manifest != "":
+		first.Manifests = []string{first.Manifest}
 	case len(first.Manifests) == 0:
 		return errors.New("the test has named no app: use the library of the same version as this binary")
 	}

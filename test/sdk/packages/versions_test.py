@@ -343,7 +343,7 @@ class Merging(unittest.TestCase):
             items.put(c, "z", item(Account(name="z")))
             return s
 
-        for key, need in ("plan", None), ("fax", None), ("x", {"table": "items", "from": b"z"}):
+        for key, need in ("plan", None), ("fax", None), ("x", {"table": "items", "from": b"z", "keys": [b"z"]}):
             entry = {"key": b"a", "value": {"data": writ.marshal(Text(f'{{"name":"a","{key}":"gold"}}'))}}
             pages = [{"table": "items", "to": b"b", "entries": [entry]}]
             steps = [{"handler": "command", "message": {"type": "a.v1.Text"}}]
