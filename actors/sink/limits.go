@@ -417,6 +417,9 @@ func (l *limiter) whyFull() string {
 	if time.Until(l.admitted.next) > 0 {
 		return `the sink has reached its "rate"`
 	}
+	if l.used < l.slots && l.elsewhere != nil && l.used+l.elsewhere() >= l.slots {
+		return `functions that this node has started before a restart or a change of leader may still use its share of the sink's "concurrency"`
+	}
 	if l.used < l.slots && l.isFull() {
 		return "the sink's running calls have used up their share of the node's memory"
 	}

@@ -316,7 +316,7 @@ func (cs *calls) status(l *link, withOrphans bool) *workerproto.Status {
 	for c := range cs.all {
 		if c.owner.link != l && c.result == nil {
 			s.Running++
-			if c.origin == l.node && c.Ticket != "" && time.Now().Before(c.timesOut) {
+			if c.origin == l.node && c.Ticket != "" {
 				s.Elsewhere[c.Sink]++
 			}
 		}

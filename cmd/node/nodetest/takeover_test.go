@@ -30,6 +30,7 @@ type studio struct {
 	*secured.Cluster
 	t    *testing.T
 	done chan struct{} // ends the functions
+	deaf bool          // set if the functions do not notice that they are unwanted
 
 	mu            sync.Mutex
 	runs          map[string]int
@@ -71,6 +72,9 @@ func (s *studio) render(_ context.Context, call worker.SinkCall, request *v1.Tol
 		defer s.mu.Unlock()
 		s.running--
 	}()
+	if s.deaf {
+		call.Unwanted = nil
+	}
 	select {
 	case <-s.done:
 	case <-s.t.Context().Done():
@@ -199,6 +203,22 @@ func TestTakeoversCountTowardConcurrency(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestHungFunctionsCountTowardConcurrencyAcrossRestarts(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		s := startStudio(t, 3, `"concurrency": 3`)
+		s.deaf = true
+		s.begin(36)
+		<-time.After(renderTimeout + 5*time.Second)
+		for _, name := range []string{"n2", "n3"} {
+			s.Kill(name)
+			s.Restart(name)
+			<-time.After(30 * time.Second)
+			s.wantRunning(3)
+		}
+		close(s.done)
+	})
 }
 
 func TestStopArrivesAgainAndAfterAMove(t *testing.T) {

@@ -175,13 +175,12 @@ class Calls:
 
     def status(self, link: Link, node: str, reaches_all: bool) -> dict[str, object]:
         """Describes the calls that a connection does not own."""
-        now = time.monotonic()
         with self._lock:
             running = [c for c in self._all if not c.result and not (c.owner and c.owner.link is link)]
         return {
             "keeps": reaches_all and self._bytes <= _MAX_KEPT_BYTES // 2,
             "running": len(running),
-            "elsewhere": Counter(c.sink for c in running if c.ticket and c.origin == node and now < c.times_out),
+            "elsewhere": Counter(c.sink for c in running if c.ticket and c.origin == node),
         }
 
     def orphans(self) -> list[Outgoing]:

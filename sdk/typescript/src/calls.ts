@@ -151,8 +151,8 @@ export class Calls {
   /** Describes the calls that a connection does not own. */
   status(link: Link, node: string, reachesAll: boolean): Status {
     const others = [...this.running].filter(({ owner }) => owner?.link !== link), elsewhere = new Map<string, number>();
-    for (const { ticket, origin, timesOutAt, lane: { sink } } of others) {
-      if (ticket && origin === node && performance.now() < timesOutAt) elsewhere.set(sink, (elsewhere.get(sink) ?? 0) + 1);
+    for (const { ticket, origin, lane: { sink } } of others) {
+      if (ticket && origin === node) elsewhere.set(sink, (elsewhere.get(sink) ?? 0) + 1);
     }
     return { keeps: reachesAll && this.bytes <= MAX_KEPT_BYTES / 2, running: others.length, elsewhere: Object.fromEntries(elsewhere) };
   }
