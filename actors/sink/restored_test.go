@@ -305,3 +305,18 @@ func TestReplayAfterTheRetryPeriodOfADirectAttemptBeginsANewCall(t *testing.T) {
 		t.Errorf("the step is %+v, and after a replay %+v", parked, step)
 	}
 }
+
+// The old cluster may have made the call, so it must not expire, although this one has never sent it.
+func TestSinkThatGivesUpEndsARestoredCallAsUnknown(t *testing.T) {
+	t.Parallel()
+	cut := time.Now().Add(-time.Minute)
+	s, _ := restoredSet(t, `"own": {}`, cut)
+	k := s.view().sinks["a"]
+	k.promise.ReceiverByID, k.promise.GiveUpAfter = true, time.Hour
+	var inDoubt []bool
+	s.cfg.CountGivenUp = func(_ string, doubt bool) { inDoubt = append(inDoubt, doubt) }
+	step := s.begin(nil, rowsOf(1, cut.Add(-time.Second)))
+	if len(step.Marks) != 1 || step.Attempt != nil || step.Refusal != nil || len(inDoubt) != 1 || !inDoubt[0] {
+		t.Errorf("the step is %+v, and the calls that were given up are in doubt: %v", step, inDoubt)
+	}
+}

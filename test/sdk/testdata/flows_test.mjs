@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import process from "node:process";
 import test from "node:test";
-import { App, Empty, NotExecutedError, NotYet, Reject, RejectedError, Runtime, Source, exploreFailures, int, sleep, str } from "writ";
+import { App, Empty, NoConnection, NotExecutedError, NotYet, Reject, RejectedError, Runtime, Source, exploreFailures, int, sleep, str } from "writ";
 
 const HOUR = 3600_000;
 
@@ -125,4 +125,22 @@ test("exploring is bounded, and shows its progress", async (t) => {
   }, { setup, now, maxFailures: 1 });
   assert.equal(Math.max(...requests), 2);
   assert.match(shown.mock.calls[0].arguments[0], /1 runs have passed, and at least 4 more follow/);
+});
+
+test("calls that are given up", async () => {
+  const app = new App("hooks.v1"), To = app.message("To", { id: str(1) });
+  const logs = app.kind("log", app.message("Log", { lines: str(1).repeated() }));
+  const hooks = logs.sink("hooks", To, Empty, { worker: { key_window: "24h", receivers: "by_id", give_up_after: "10m" } });
+  const notify = logs.command(To, Empty, (c, s, cmd) => hooks.emit(c, cmd.id, cmd));
+  hooks.function(({ id }) => {
+    if (id === "dead") throw new NoConnection(id);
+    if (id === "broken") throw new Error("status 500");
+  });
+  hooks.onAnswer((c, s, { request, expired }) => void s.lines.push(`${request.id} ${expired ? "expired" : "taken"}`));
+  await assert.rejects(Runtime.start(app), /onUnknown/);
+  hooks.onUnknown((c, s, { request, reason }) => void s.lines.push(`${request.id} ${reason}`));
+  await using runtime = await Runtime.start(app, { sinkFunctions: true });
+  for (const id of ["fine", "dead", "broken"]) await runtime.call(notify, "a", { id });
+  await runtime.advance(HOUR);
+  assert.deepEqual((await runtime.get(logs, "a")).lines.toSorted(), ["broken GIVEN_UP", "dead expired", "fine taken"]);
 });

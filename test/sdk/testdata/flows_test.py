@@ -275,6 +275,43 @@ class Flows(unittest.TestCase):
         self.assertIn("1 runs have passed, and at least 4 more follow", shown.getvalue())
         self.assertRaisesRegex(ValueError, "positive", explore_failures, apps, print, print, max_failures=0)
 
+    def test_calls_that_are_given_up(self):
+        @dataclass
+        class Log:
+            lines: Annotated[list[str], 1]
+
+        app = writ.App("hooks.v1")
+        logs = app.kind("log", Log)
+        settings = {"worker": {"key_window": "24h", "receivers": "by_id", "give_up_after": "10m"}}
+        hooks = logs.sink("hooks", Note, writ.Empty, settings)
+
+        @logs.command
+        def notify(c: writ.Context, s: Log, cmd: Note) -> None:
+            hooks.emit(c, cmd.text, cmd)
+
+        @hooks.function
+        def send(call: writ.SinkCall, note: Note) -> None:
+            if call.id == "dead":
+                raise writ.NoConnection(call.id)
+            if call.id == "broken":
+                raise RuntimeError("status 500")
+
+        @hooks.on_answer
+        def answered(c: writ.Context, s: Log, answer: writ.Answer[Note, writ.Empty]) -> None:
+            s.lines.append(f"{answer.request.text} {'expired' if answer.expired else 'taken'}")
+
+        self.assertRaisesRegex(AssertionError, "on_unknown", Runtime, app)
+
+        @hooks.on_unknown
+        def unknown(c: writ.Context, s: Log, answer: writ.UnknownAnswer[Note]) -> None:
+            s.lines.append(f"{answer.request.text} {answer.reason}")
+
+        with Runtime(app, sink_functions=True) as runtime:
+            for receiver in ("fine", "dead", "broken"):
+                runtime.call(notify, "a", Note(receiver))
+            runtime.advance(HOUR)
+            self.assertCountEqual(runtime.get(logs, "a").lines, ["fine taken", "dead expired", "broken GIVEN_UP"])
+
 
 if __name__ == "__main__":
     unittest.main()
