@@ -3,15 +3,21 @@ package actors_test
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/apipb"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"writ/actors"
+	"writ/actors/apps/journal"
 	"writ/actors/entity"
+	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+	sourcev1 "writ/proto/writ/source/v1"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -27,8 +33,12 @@ func TestDecodedMessagesWaitForMemory(t *testing.T) {
 		"queries": func(w *world, i int) {
 			go w.readWith(at(i), func(r *writv1.ReadRequest) { r.Query = pack(t, longList()) }) //nolint:errcheck // its handler counts
 		},
-		"events": func(w *world, i int) { w.must(at(i), "k", &text{Value: "emit"}) },
-		"timers": func(w *world, i int) { w.must(at(i), "k", &text{Value: "timer"}) },
+		"events":              func(w *world, i int) { w.must(at(i), "k", &text{Value: "emit"}) },
+		"timers":              func(w *world, i int) { w.must(at(i), "k", &text{Value: "timer"}) },
+		"commands of sources": func(w *world, i int) { w.must(at(i), "k", &text{Value: "carry"}) },
+		"replies of sinks":    func(w *world, i int) { w.must(at(i), "k", &text{Value: "answer"}) },
+		"table entries":       func(w *world, i int) { w.must(at(i), "k", &text{Value: "put"}) },
+		"journal entries":     func(w *world, i int) { w.must(at(i), "k", &text{Value: "append"}) },
 		"states": func(w *world, i int) {
 			w.must(at(i), "k", &text{Value: "fill"})
 			time.AfterFunc(time.Second, func() { w.later(submitted{ref: at(i), key: "k", command: &apipb.Api{}}) })
@@ -61,23 +71,44 @@ func TestDecodedMessagesWaitForMemory(t *testing.T) {
 				}
 				entity.Handle(k, block)
 				entity.Read(k, func(s, q *apipb.Api) (*flag, error) { return block(nil, s, q) })
-				entity.On(k, func(c *entity.Context, s, event *apipb.Api) error {
+				take := func(c *entity.Context, s, event *apipb.Api) error {
 					_, err := block(c, s, event)
 					return err
-				})
+				}
+				entity.On(k, take)
+				entity.On(k, func(c *entity.Context, s *apipb.Api, _ *sourcev1.Command) error { return take(c, s, nil) })
+				entity.On(k, func(c *entity.Context, s *apipb.Api, _ *sinkv1.Answer) error { return take(c, s, nil) })
+				const table entity.Table[*apipb.Api] = "lists"
+				log, digest := entity.NewJournal[*apipb.Api](entity.Name[*apipb.Api]("list"), "log"), entity.NewKind[*apipb.Api]("digest")
+				log.Keep(k)
+				entity.Project(digest, 1, entity.Fold(log, func(e entity.JournalEntry[*apipb.Api]) string { return e.ID }, take))
 				entity.Handle(k, func(c *entity.Context, s *apipb.Api, cmd *text) (*flag, error) {
 					switch cmd.GetValue() {
 					case "emit":
 						c.Emit(entity.To("list", "to "+c.ID()), longList())
 					case "timer":
 						c.SetTimer("t", entity.Timer{After: time.Second, Command: longList()})
+					case "carry":
+						c.Emit(entity.To("list", "to "+c.ID()), &sourcev1.Command{Command: pack(t, longList())})
+					case "answer":
+						c.Emit(entity.To("list", "to "+c.ID()), &sinkv1.Answer{Body: []byte("[" + strings.Repeat("0,", 2000) + "0]")})
+					case "put":
+						table.Put(c, "a", longList())
+						c.SetTimer("t", entity.Timer{After: time.Second, Command: &text{Value: "get"}})
+					case "get":
+						entry, _ := table.Get(c, "a")
+						return block(c, s, entry)
+					case "append":
+						log.Append(c, longList())
 					case "fill":
 						s.Methods = longList().GetMethods()
 					}
 					return &flag{}, nil
 				})
-				w := newWorld(t, worldConfig{kinds: []entity.Definer{k}, change: func(c *actors.Config) {
+				w := newWorld(t, worldConfig{kinds: []entity.Definer{k, digest}, change: func(c *actors.Config) {
 					c.WorkBytes, c.Patience = func() int64 { return workBudget }, time.Hour
+					c.Journals = journal.New(c.Registry)
+					c.Journals.Learn("t", map[string]uint32{"digest": 1})
 				}})
 				for i := range count {
 					start(w, i)
@@ -94,6 +125,38 @@ func TestDecodedMessagesWaitForMemory(t *testing.T) {
 			})
 		})
 	}
+}
+
+// unloadedSink is a store that lets the entities of the sink "out" wait to be loaded.
+type unloadedSink struct {
+	actors.Store
+	proceed chan struct{}
+}
+
+func (s unloadedSink) EntityWithin(ref entity.Ref, limit int64) (*recordv1.EntityRecord, int64, error) {
+	if ref.Kind == "out" {
+		<-s.proceed
+	}
+	return s.Store.EntityWithin(ref, limit)
+}
+
+func TestDeliveryToSinkReservesItsJSON(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
+		k, proceed := entity.NewKind[*num]("list"), make(chan struct{})
+		defer close(proceed)
+		entity.Handle(k, func(c *entity.Context, _ *num, cmd *apipb.Api) (*flag, error) {
+			c.Emit(entity.To("out", "1"), cmd)
+			return &flag{}, nil
+		})
+		w := newWorld(t, worldConfig{kinds: []entity.Definer{k}, wrap: func(s actors.Store) actors.Store { return unloadedSink{s, proceed} }})
+		w.must(ref("list", "a"), "k", longList())
+		pause(time.Second)
+		text, err := protojson.MarshalOptions{EmitDefaultValues: true}.Marshal(longList())
+		noError(t, err)
+		if held := w.rt.ReservedBytes(); held < int64(len(text)) {
+			t.Errorf("%d bytes are reserved for %d bytes of JSON", held, len(text))
+		}
+	})
 }
 
 func TestOnlyNewRequestsAreTooLargeToDecode(t *testing.T) {

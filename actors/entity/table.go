@@ -8,6 +8,7 @@ import (
 
 	"writ/base/fieldtype"
 	"writ/base/model"
+	"writ/base/wire"
 )
 
 // Table names a key-value collection that each entity keeps beside its state. Its entries are ordered by the
@@ -126,6 +127,11 @@ func (t Table[V]) decode(c *Context, e *model.Entry) (value V) {
 	of := model.TypeOf(value)
 	if of == nil || string(of.Descriptor().FullName()) != e.Type {
 		c.fail(fmt.Errorf("table %s holds a %s, not a %T: keep the table's message type, or convert the former one with entity.UpgradeTable", t, e.Type, value))
+	}
+	if memory := c.run().Env().Memory; memory != nil {
+		if err := memory.CheckDecoded(len(e.Data), wire.Memory(of, e.Data)); err != nil {
+			c.fail(err)
+		}
 	}
 	value = of.New().Interface().(V)
 	if err := proto.Unmarshal(e.Data, value); err != nil {

@@ -19,13 +19,12 @@ import (
 	"writ/base/fieldtype"
 )
 
-// These patterns check numbers and durations more strictly than protojson does. For example, protojson reads
+// These patterns and isWholeNumber check numbers and durations more strictly than protojson does. For example, protojson reads
 // 12.00, "1.000" and 1.2e3 as the integers 12, 1 and 1200. Writ refuses such forms for an integer, because
 // the author may have meant a decimal amount, or may have written "1.000" for one thousand.
 var (
-	wholeNumber = regexp.MustCompile(`^-?(0|[1-9][0-9]*)$`)
-	duration    = regexp.MustCompile(`^-?[0-9]+(\.[0-9]{1,9})?s$`)
-	thousands   = regexp.MustCompile(`^-?[1-9][0-9]{0,2}(\.[0-9]{3})+$`)
+	duration  = regexp.MustCompile(`^-?[0-9]+(\.[0-9]{1,9})?s$`)
+	thousands = regexp.MustCompile(`^-?[1-9][0-9]{0,2}(\.[0-9]{3})+$`)
 )
 
 // Types finds messages by their names.
@@ -255,9 +254,15 @@ func checkValue(m Types, v *Value, field protoreflect.FieldDescriptor) error {
 	return errors.New(wrong)
 }
 
+// isWholeNumber reports whether a text has only digits and perhaps a minus, without leading zeros.
+func isWholeNumber(text string) bool {
+	digits := strings.TrimPrefix(text, "-")
+	return digits == "0" || digits != "" && digits[0] != '0' && strings.TrimLeft(digits, "0123456789") == ""
+}
+
 // wholeNumberIn describes what is wrong with an integer, or returns "" if it is valid.
 func wholeNumberIn(v *Value, kind protoreflect.Kind) string {
-	if (v.Sort != Number && v.Sort != Text) || !wholeNumber.MatchString(v.Text) {
+	if (v.Sort != Number && v.Sort != Text) || !isWholeNumber(v.Text) {
 		return "it is a whole number: write digits alone, without a point, a comma or a unit"
 	}
 	bits := 64

@@ -5,6 +5,7 @@ import (
 	"encoding/json/jsontext"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"writ/base/textutil"
@@ -100,10 +101,11 @@ func cost(text []byte, values int) int {
 	return 3*len(text) + value*values
 }
 
-// DecodingCost is like [Cost], and includes the message that the text is decoded into.
-func DecodingCost(text []byte) int64 {
+// Costs returns the [Cost] of a text, and the estimated memory of the message that it is decoded into.
+func Costs(text []byte) (parsed int, decoded int64) {
 	const value = 256
-	return int64(Cost(text)) + value*int64(Values(text))
+	n := Values(text)
+	return cost(text, n), value * int64(n)
 }
 
 // Values returns an upper bound on the number of values within a JSON text, without parsing it. Commas and
@@ -164,7 +166,7 @@ func (v *Value) open() (done func()) {
 // parse reads a text. If shallow is set, the lists and objects within it stay closed.
 func parse(text []byte, shallow bool) (*Value, error) {
 	r := reader{jsontext.NewDecoder(bytes.NewBuffer(text)), text, shallow}
-	v, err := r.value()
+	v, err := r.value(0)
 	if err == nil && len(bytes.Trim(text[r.InputOffset():], " \t\r\n")) > 0 {
 		err = &jsontext.SyntacticError{Err: errors.New("something follows its end"), ByteOffset: r.InputOffset()}
 	}
@@ -183,13 +185,13 @@ type reader struct {
 	shallow bool
 }
 
-// value reads the next value.
-func (r reader) value() (v Value, err error) {
+// value reads the next value, which is expected to have a number of members.
+func (r reader) value(expected int) (v Value, err error) {
 	if r.StackDepth() > maxDepth {
 		return v, errTooDeep
 	}
 	if kind := r.PeekKind(); (kind == '{' || kind == '[') && (!r.shallow || r.StackDepth() == 0) {
-		return r.members(kind)
+		return r.members(kind, expected)
 	}
 	raw, err := r.ReadValue()
 	if err != nil {
@@ -213,20 +215,21 @@ func (r reader) value() (v Value, err error) {
 }
 
 // members reads an object or a list.
-func (r reader) members(opening jsontext.Kind) (Value, error) {
+func (r reader) members(opening jsontext.Kind, expected int) (Value, error) {
 	v := Value{Sort: List}
 	if opening == '{' {
 		v.Sort = Object
 	}
 	_, err := r.ReadToken()
 	start := r.InputOffset() - 1
-	for err == nil && r.PeekKind() != '}' && r.PeekKind() != ']' {
+	for alike := 0; err == nil && r.PeekKind() != '}' && r.PeekKind() != ']'; {
 		var member Value
-		if member, err = r.value(); err == nil && v.Sort == Object {
-			v.Names = append(v.Names, member.Text)
-			member, err = r.value()
+		if member, err = r.value(alike); err == nil && v.Sort == Object {
+			v.Names = append(slices.Grow(v.Names, expected), member.Text)
+			member, err = r.value(alike)
 		}
-		v.Members = append(v.Members, member)
+		v.Members = append(slices.Grow(v.Members, expected), member)
+		expected, alike = 0, min(len(member.Names), 8) // the objects in a list tend to have the same fields
 	}
 	if err == nil {
 		_, err = r.ReadToken()

@@ -35,14 +35,14 @@ func Lack(f protoreflect.FieldDescriptor, path string) Violation {
 // declared field.
 func CheckInput(m proto.Message) []Violation {
 	c := checker{input: true}
-	c.message(m.ProtoReflect())
+	c.message(m.ProtoReflect(), fieldsOf(m.ProtoReflect().Descriptor()))
 	return c.found
 }
 
 // CheckStored is like [CheckInput], but no field is required, because the message may be older than the field.
 func CheckStored(m proto.Message) []Violation {
 	var c checker
-	c.message(m.ProtoReflect())
+	c.message(m.ProtoReflect(), fieldsOf(m.ProtoReflect().Descriptor()))
 	return c.found
 }
 
@@ -76,8 +76,8 @@ func (c *checker) add(f field, path string, problem error) {
 	}
 }
 
-func (c *checker) message(m protoreflect.Message) {
-	for _, f := range fieldsOf(m.Descriptor()) {
+func (c *checker) message(m protoreflect.Message, fields []field) {
+	for _, f := range fields {
 		switch oneof := f.desc.ContainingOneof(); {
 		case m.Has(f.desc):
 			c.field(f, m.Get(f.desc))
@@ -91,26 +91,30 @@ func (c *checker) message(m protoreflect.Message) {
 }
 
 func (c *checker) field(f field, v protoreflect.Value) {
+	var within []field // looked up once for all elements
+	if inner := Element(f.desc).Message(); inner != nil {
+		within = fieldsOf(inner)
+	}
 	switch {
 	case f.desc.IsList():
 		for i := range v.List().Len() {
-			c.value(f, protoreflect.ValueOfInt64(int64(i)), v.List().Get(i))
+			c.value(f, within, protoreflect.ValueOfInt64(int64(i)), v.List().Get(i))
 		}
 	case f.desc.IsMap():
 		for key, element := range v.Map().Range {
-			c.value(f, key.Value(), element)
+			c.value(f, within, key.Value(), element)
 		}
 	default:
-		c.value(f, protoreflect.Value{}, v)
+		c.value(f, within, protoreflect.Value{}, v)
 	}
 }
 
 // value checks one value, whose key is valid in a list or a map. It builds paths only for violations.
-func (c *checker) value(f field, key, v protoreflect.Value) {
+func (c *checker) value(f field, within []field, key, v protoreflect.Value) {
 	before := len(c.found)
 	switch v := v.Interface().(type) {
 	case protoreflect.Message:
-		c.message(v)
+		c.message(v, within)
 	case string:
 		_, err := f.Read(v)
 		if v == "" && c.input && f.GetRequired() && f.IsText() && f.Member(v) == nil {

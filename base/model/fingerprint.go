@@ -89,7 +89,7 @@ func SameCommand(command proto.Message, stored []byte) bool {
 }
 
 func (w *walker) command(command proto.Message) []byte {
-	w.sum = sha256.New()
+	w.sum, w.fields, w.push = sha256.New(), w.firstFields[:0], w.pushField
 	m := command.ProtoReflect()
 	w.text(string(m.Descriptor().FullName()))
 	w.message(m, 0)
@@ -104,6 +104,12 @@ type walker struct {
 	// buf collects small writes. Its first used bytes have not been hashed yet.
 	buf  [64]byte
 	used int
+
+	// fields is a stack of the populated fields of the messages that are being hashed. It and push, which is bound once,
+	// save three allocations for each element of a list.
+	fields      []protoreflect.FieldDescriptor
+	firstFields [6]protoreflect.FieldDescriptor
+	push        func(protoreflect.FieldDescriptor, protoreflect.Value) bool
 
 	opaque []string // types that are hashed as raw bytes when found in an Any, as if they were not linked in
 	opened []string // types that were found in an Any and unpacked
@@ -133,12 +139,20 @@ func (w *walker) text(s string) {
 	}
 }
 
+func (w *walker) pushField(fd protoreflect.FieldDescriptor, _ protoreflect.Value) bool {
+	w.fields = append(w.fields, fd)
+	return true
+}
+
 func (w *walker) message(m protoreflect.Message, depth int) {
 	if m.Descriptor().FullName() == anyName {
 		w.any(m, depth)
 		return
 	}
-	for _, fd := range populated(m) {
+	outer := len(w.fields)
+	m.Range(w.push)
+	slices.SortFunc(w.fields[outer:], compareNumbers)
+	for _, fd := range w.fields[outer:] {
 		w.number(uint64(fd.Number()))
 		v := m.Get(fd)
 		switch {
@@ -154,6 +168,7 @@ func (w *walker) message(m protoreflect.Message, depth int) {
 			w.value(fd, v, depth)
 		}
 	}
+	w.fields = w.fields[:outer]
 	w.number(0)
 }
 
@@ -367,10 +382,12 @@ func populated(m protoreflect.Message) []protoreflect.FieldDescriptor {
 		fields = append(fields, fd)
 		return true
 	})
-	slices.SortFunc(fields, func(a, b protoreflect.FieldDescriptor) int {
-		return cmp.Compare(a.Number(), b.Number())
-	})
+	slices.SortFunc(fields, compareNumbers)
 	return fields
+}
+
+func compareNumbers(a, b protoreflect.FieldDescriptor) int {
+	return cmp.Compare(a.Number(), b.Number())
 }
 
 func sortedKeys(m protoreflect.Map) []protoreflect.MapKey {

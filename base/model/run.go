@@ -68,6 +68,8 @@ type Env struct {
 	Registry *Registry
 	// Urgency may be nil.
 	Urgency Urgency
+	// Memory is nil outside a node, and in a query.
+	Memory MemoryGuard
 	// Sagas is nil outside a node.
 	Sagas SagaGuard
 	// Running is nil in a query.
@@ -79,6 +81,12 @@ type Env struct {
 	// Undo is set if the message is a saga's undo.
 	Undo     bool
 	caughtUp bool
+}
+
+// MemoryGuard reserves memory for the messages that are decoded while a handler runs.
+type MemoryGuard interface {
+	// CheckDecoded takes their sizes in both forms. After an error, the handler must stop, and can be run again later.
+	CheckDecoded(encoded int, decoded int64) error
 }
 
 // DropRemoved calls [Registry.DropRemoved] for a message that was stored before the handler began.

@@ -10,6 +10,7 @@ import (
 
 	"writ/base/fieldtype"
 	"writ/base/model"
+	"writ/base/wire"
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
@@ -91,6 +92,9 @@ type attempt struct {
 func (a *attempt) decode() error {
 	p := a.Plan.Def.Projection(a.feed.GetRevision())
 	a.rule = p.Fold(a.feed.GetSourceKind(), a.feed.GetJournal())
+	if err := a.reserve(); err != nil {
+		return err
+	}
 	for i, e := range a.feed.GetEntries() {
 		if a.rule == nil {
 			return a.stuckAt(i, errNoFold)
@@ -104,6 +108,20 @@ func (a *attempt) decode() error {
 		a.events = append(a.events, event)
 	}
 	return nil
+}
+
+// reserve reserves the memory for the feed's events, which are all decoded at once.
+func (a *attempt) reserve() error {
+	memory := a.Context.Env().Memory
+	if memory == nil || a.rule == nil {
+		return nil
+	}
+	encoded, decoded := 0, int64(0)
+	for _, e := range a.feed.GetEntries() {
+		encoded += len(e.GetData())
+		decoded += wire.Memory(a.rule.Type, e.GetData())
+	}
+	return memory.CheckDecoded(encoded, decoded)
 }
 
 func (a *attempt) stuckAt(i int, cause error) *StuckError {
@@ -129,8 +147,9 @@ func (a *attempt) run(slot *journalv1.Slot, n int) (int, error) {
 	bytes := 0
 	for i, e := range a.feed.GetEntries()[:n] {
 		c := model.NewRun(a.Context.Self(), source, timeOf(e))
+		c.Env().Memory = a.Context.Env().Memory
 		err := a.apply(c, a.events[i])
-		if failure := c.Failure(); model.ReasonOf(failure) == model.NotExecuted { // the store has failed, not the fold
+		if failure := c.Failure(); model.ReasonOf(failure) == model.NotExecuted { // the node has failed, not the fold
 			return i, failure
 		}
 		if err != nil {

@@ -68,20 +68,20 @@ func (n *Node) errNoMemory(what string) error {
 	return model.Errorf(model.NotExecuted, "node %s has no memory free for %s: retry", n.cfg.Node, what).Retry(retryResult)
 }
 
-// checkDecoded is like checkResult, for a stored message that is about to be decoded.
-func (m *memory) checkDecoded(data []byte, decoded int64) error {
-	if size := weight(len(data), decoded); size > int64(len(data)) {
+// CheckDecoded is like checkResult, for a stored message that is about to be decoded. It implements model.MemoryGuard.
+func (m *memory) CheckDecoded(encoded int, decoded int64) error {
+	if size := weight(encoded, decoded); size > int64(encoded) {
 		return m.checkLoaded(size, "the decoded message")
 	}
 	return nil
 }
 
-// checkStored calls checkDecoded for a message of a handler.
+// checkStored calls CheckDecoded for a message of a handler.
 func (m *memory) checkStored(h *model.Handler, data []byte) error {
-	return m.checkDecoded(data, wire.StoredMemory(h.Type, data))
+	return m.CheckDecoded(len(data), wire.StoredMemory(h.Type, data))
 }
 
-// checkCarried calls checkDecoded for the reply or the command within one of Writ's own events.
+// checkCarried calls CheckDecoded for the reply or the command within one of Writ's own events.
 func (m *memory) checkCarried(event *recordv1.Row) error {
 	data := event.GetEvent().GetData()
 	if len(data) < wire.Tiny || m.a.def == nil {
@@ -91,7 +91,7 @@ func (m *memory) checkCarried(event *recordv1.Row) error {
 	case proto.MessageName((*sinkv1.Answer)(nil)):
 		answer := new(sinkv1.Answer)
 		_ = proto.Unmarshal(data, answer) // its reader reports that
-		return m.checkDecoded(data, m.a.replyMemory(event.GetSource().GetKind(), answer))
+		return m.CheckDecoded(len(data), m.a.replyMemory(event.GetSource().GetKind(), answer))
 	case proto.MessageName((*sourcev1.Command)(nil)):
 		carried := new(sourcev1.Command)
 		_ = proto.Unmarshal(data, carried) // its reader reports that
@@ -108,7 +108,8 @@ func (a *activation) replyMemory(from string, answer *sinkv1.Answer) int64 {
 	if ofFunction {
 		name = a.def.SinkReplies[model.SinkRequest{Sink: from, Type: typeName(answer.GetEvent())}]
 	} else if name == "" {
-		return commandjson.DecodingCost(body)
+		parsed, decoded := commandjson.Costs(body)
+		return int64(parsed) + decoded
 	}
 	switch t, err := a.cfg.Registry.Types(a.ref.Kind).FindMessageByName(name); {
 	case err != nil:

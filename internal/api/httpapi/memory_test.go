@@ -46,6 +46,24 @@ func (l *listLeader) Route(_ context.Context, req *nodev1.ForwardRequest) (*node
 	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Outcome{Outcome: res}}, nil
 }
 
+// listCatalog is a catalog whose pages have one long list.
+type listCatalog struct {
+	gateway.Catalog
+	list *anypb.Any
+}
+
+func (c listCatalog) List(context.Context, string, *writv1.ListRequest) (*writv1.ListResponse, error) {
+	return &writv1.ListResponse{Entities: []*writv1.Entity{{State: c.list}}}, nil
+}
+
+func (c listCatalog) Show(context.Context, string, *writv1.ShowRequest) (*writv1.ShowResponse, error) {
+	return &writv1.ShowResponse{Entries: []*writv1.ShowResponse_Entry{{Value: c.list}}}, nil
+}
+
+func (c listCatalog) ReadJournal(context.Context, string, *writv1.ReadJournalRequest) (*writv1.ReadJournalResponse, error) {
+	return &writv1.ReadJournalResponse{Entries: []*writv1.JournalEntry{{Event: c.list}}}, nil
+}
+
 // listAPI is an API in front of a listLeader. Each reservation is announced on asked, and granted through grants.
 type listAPI struct {
 	listLeader
@@ -76,7 +94,8 @@ func newListAPI(t *testing.T, elements int) *listAPI {
 		a.held.Add(bytes)
 		return func() { a.held.Add(-bytes) }, nil
 	}
-	a.handler = httpapi.New(httpapi.Config{Service: service, Registry: registry, Limits: limits, Reserve: reserve}).Server(httpapi.Port{Commands: true}).Handler
+	catalog := gateway.NewCatalogService(service, listCatalog{list: a.list})
+	a.handler = httpapi.New(httpapi.Config{Service: service, Catalog: catalog, Registry: registry, Limits: limits, Reserve: reserve}).Server(httpapi.Port{Commands: true}).Handler
 	return a
 }
 
@@ -94,7 +113,7 @@ func (w *heldWriter) Write(p []byte) (int, error) {
 
 func (a *listAPI) call(t *testing.T, method, path, key, body string) *heldWriter {
 	t.Helper()
-	w, r := &heldWriter{ResponseRecorder: httptest.NewRecorder(), api: a}, httptest.NewRequestWithContext(t.Context(), method, "http://127.0.0.1/v1/account/a"+path, strings.NewReader(body))
+	w, r := &heldWriter{ResponseRecorder: httptest.NewRecorder(), api: a}, httptest.NewRequestWithContext(t.Context(), method, "http://127.0.0.1/v1/account"+path, strings.NewReader(body))
 	r.Header.Set("Idempotency-Key", key)
 	a.handler.ServeHTTP(w, r)
 	return w
@@ -104,13 +123,16 @@ func TestLargeAnswersHoldMemoryUntilTheyAreWritten(t *testing.T) {
 	t.Parallel()
 	a := newListAPI(t, 1000)
 	close(a.grants)
-	for _, c := range [][2]string{{http.MethodGet, ""}, {http.MethodGet, "?encoding=protobuf"}, {http.MethodPost, "/Deposit"}, {http.MethodGet, "/Deposit/outcome"}} {
+	for _, c := range [][2]string{
+		{http.MethodGet, "/a"}, {http.MethodGet, "/a?encoding=protobuf"}, {http.MethodPost, "/a/Deposit"}, {http.MethodGet, "/a/Deposit/outcome"},
+		{http.MethodGet, "?states=true"}, {http.MethodGet, ":show?id=a&table=t"}, {http.MethodGet, ":journal?id=a"},
+	} {
 		if w := a.call(t, c[0], c[1], "used", "{}"); w.Code != http.StatusOK || w.held < 2*int64(w.Body.Len()) || a.held.Load() != 0 {
 			t.Errorf("%v: status %d with %d bytes, which held %d and have left %d", c, w.Code, w.Body.Len(), w.held, a.held.Load())
 		}
 	}
 	small := newListAPI(t, 20)
-	if w := small.call(t, http.MethodGet, "", "", ""); w.Code != http.StatusOK || len(small.asked) > 0 {
+	if w := small.call(t, http.MethodGet, "/a", "", ""); w.Code != http.StatusOK || len(small.asked) > 0 {
 		t.Errorf("a small answer has status %d, and %d reservations", w.Code, len(small.asked))
 	}
 }
@@ -123,11 +145,14 @@ func TestWaitingReadsHoldFewStates(t *testing.T) {
 	var calls sync.WaitGroup
 	for range reads {
 		calls.Go(func() {
-			if w := a.call(t, http.MethodGet, "", "", ""); w.Code != http.StatusOK || strings.Count(w.Body.String(), "xxx\"") != 4000 {
+			if w := a.call(t, http.MethodGet, "/a", "", ""); w.Code != http.StatusOK || strings.Count(w.Body.String(), "xxx\"") != 4000 {
 				t.Errorf("status %d: %.200s", w.Code, w.Body)
 			}
 		})
 		<-a.asked
+	}
+	if w := a.call(t, http.MethodGet, "?states=true", "", ""); w.Code != http.StatusTooManyRequests { // it cannot search again
+		t.Errorf("a list has status %d: %.200s", w.Code, w.Body)
 	}
 	close(a.grants)
 	calls.Wait()
@@ -139,10 +164,10 @@ func TestWaitingReadsHoldFewStates(t *testing.T) {
 func TestRetryThatIsTooLargeToDecodeGetsItsOutcome(t *testing.T) {
 	t.Parallel()
 	a, body := newListAPI(t, 1), `{"a":[`+strings.Repeat("0,", 10_000)+`0]}`
-	if w := a.call(t, http.MethodPost, "/Deposit", "new", body); w.Code != http.StatusRequestEntityTooLarge {
+	if w := a.call(t, http.MethodPost, "/a/Deposit", "new", body); w.Code != http.StatusRequestEntityTooLarge {
 		t.Errorf("a new command: %d %s", w.Code, w.Body)
 	}
-	if w := a.call(t, http.MethodPost, "/Deposit", "used", body); w.Code != http.StatusOK || !strings.Contains(w.Body.String(), `"replayed":true,"not_compared":true`) {
+	if w := a.call(t, http.MethodPost, "/a/Deposit", "used", body); w.Code != http.StatusOK || !strings.Contains(w.Body.String(), `"replayed":true,"not_compared":true`) {
 		t.Errorf("a retry: %d %s", w.Code, w.Body)
 	}
 }

@@ -181,12 +181,13 @@ func (a *API) message(ctx context.Context, c *call, read func() ([]byte, error))
 	if c.encoding == protobufEncoding { // the gateway validates it, as it does for gRPC
 		return &anypb.Any{TypeUrl: "type.googleapis.com/" + c.message, Value: body}, nil
 	}
-	leave, err := a.cfg.Service.AdmitAs(c.caller.Tenant, commandjson.Cost(body))
+	parsed, decoded := commandjson.Costs(body)
+	leave, err := a.cfg.Service.AdmitAs(c.caller.Tenant, parsed)
 	if err != nil {
 		return nil, err
 	}
 	defer leave()
-	release, err := a.reserve(ctx, conversion{owner: c.owner(), needed: commandjson.DecodingCost(body) - int64(commandjson.Cost(body))})
+	release, err := a.reserve(ctx, conversion{owner: c.owner(), needed: decoded})
 	if err != nil {
 		return nil, err
 	}
