@@ -6,6 +6,7 @@ OTHER_LIBRARY is the directory sdk/python of the other version. As a program, th
 import json
 import statistics
 import sys
+import time
 import urllib.request
 import uuid
 from collections.abc import Callable
@@ -65,7 +66,14 @@ def read(lab: Lab) -> None:
         sys.exit("a read has missed elements")
 
 
-def main(stack: ExitStack, binary: str, other: str, other_library: str, calls: str = "10") -> None:
+def idle_cpu(labs: list[Lab], seconds: float = 3) -> list[float]:
+    """Returns the share of a core that each node uses without any calls, as it does while it waits for its worker."""
+    before = [cpu(lab.node) for lab in labs]
+    time.sleep(seconds)
+    return [(cpu(lab.node) - used) / seconds for lab, used in zip(labs, before, strict=True)]
+
+
+def main(stack: ExitStack, binary: str, other: str, other_library: str, calls: str = "8") -> None:
     labs = [
         Lab(stack, binary, sys.executable, __file__),
         Lab(stack, other, "env", f"PYTHONPATH={other_library}", sys.executable, __file__),
@@ -75,24 +83,32 @@ def main(stack: ExitStack, binary: str, other: str, other_library: str, calls: s
     as_binary = b"".join(b"\x0a\x11\x0a\x06%06d\x10\x01\x1a\x05%d.50" % (i, i % 90 + 10) for i in range(ELEMENTS))
     for lab in labs:
         writ.Client([lab.url]).call(replace, "a", Cart())  # it waits for the worker
+    idle = idle_cpu(labs)
+    sparse = b"\x0a\x07\x0a\x03abc\x10\x01" * ELEMENTS  # without prices
     rows: dict[str, Callable[[Lab], object]] = {
+        "a binary command with short elements": lambda lab: request(lab, "/Cart?encoding=protobuf", sparse),
         "a binary command with the list": lambda lab: request(lab, "/Cart?encoding=protobuf", as_binary),
         "a JSON command with the list": lambda lab: request(lab, "/Cart", as_json),
         "a command that changes one element": lambda lab: request(lab, "/Change", b'{"line": 5000}'),
         "an HTTP read": read,
     }
 
-    def measure(lab: Lab, call: Callable[[Lab], object]) -> float:
-        began = cpu(lab.node)
+    def measure(call: Callable[[Lab], object]) -> list[float]:
+        """Returns each node's milliseconds for a call, and then those of them that it would have used if idle."""
+        used, waited = [0.0, 0.0], [0.0, 0.0]
         for _ in range(int(calls)):
-            call(lab)
-        return 1000 * (cpu(lab.node) - began) / int(calls)
+            for i, lab in enumerate(labs):  # in turns, so that other load affects both alike
+                before, began = cpu(lab.node), time.monotonic()
+                call(lab)
+                used[i] += cpu(lab.node) - before
+                waited[i] += time.monotonic() - began
+        return [1000 * each / int(calls) for each in (*used, waited[0] * idle[0], waited[1] * idle[1])]
 
     print(f"The node's CPU time with {ELEMENTS} elements; the target for each ratio is {TARGET}")
     for name, call in rows.items():
-        runs = [[measure(lab, call) for lab in labs] for _ in range(3)]
-        new, old = map(statistics.median, zip(*runs, strict=True))
-        print(f"{name}: {new:.1f} ms, against {old:.1f} ms, ratio {new / old:.2f}", flush=True)
+        new, old, new_idle, old_idle = map(statistics.median, zip(*(measure(call) for _ in range(3)), strict=True))
+        ratio = f"{name}: {new:.1f} ms, against {old:.1f} ms, ratio {new / old:.2f}"
+        print(f"{ratio} (idling meanwhile costs {new_idle:.1f} and {old_idle:.1f} ms of these)", flush=True)
 
 
 if __name__ == "__main__":
