@@ -3,8 +3,10 @@ package entitytest
 import (
 	"cmp"
 	"context"
+	"maps"
 	"math/rand/v2"
 	"slices"
+	"sort"
 	"sync"
 	"testing/synctest"
 	"time"
@@ -18,9 +20,12 @@ type scheduler struct {
 	wake   chan struct{}
 	tasks  chan func()
 
-	mu    sync.Mutex
-	trips []*trip
-	held  map[string]int // for each kind, how many holds (see World.Hold) have not been released yet
+	// Each trip is in one of the next three collections, so that a step does not look at all trips.
+	mu      sync.Mutex
+	fresh   []*trip        // those that the scheduler has not seen since they began or were released
+	queue   []*trip        // in the order of their arrival
+	waiting map[*trip]bool // those whose destination is held
+	held    map[string]int // for each kind, how many holds (see World.Hold) have not been released yet
 }
 
 // trip is a call or a delivery on its way to the node.
@@ -33,7 +38,7 @@ type trip struct {
 }
 
 func newScheduler(seed uint64) *scheduler {
-	s := &scheduler{wake: make(chan struct{}, 1), tasks: make(chan func()), held: map[string]int{}}
+	s := &scheduler{wake: make(chan struct{}, 1), tasks: make(chan func()), waiting: map[*trip]bool{}, held: map[string]int{}}
 	if seed >= firstShuffled {
 		s.random = rand.New(rand.NewPCG(seed, 0))
 	}
@@ -90,12 +95,15 @@ func (s *scheduler) between(task func()) {
 func (s *scheduler) travel(ctx context.Context, name, kind string) (draw uint64, err error) {
 	t := &trip{name: name, kind: kind, lost: ctx.Err, arrived: make(chan uint64, 1)}
 	s.mu.Lock()
-	s.trips = append(s.trips, t)
+	s.fresh = append(s.fresh, t)
 	s.mu.Unlock()
 	s.poke()
 	select {
 	case draw = <-t.arrived:
 	case <-ctx.Done():
+		s.mu.Lock()
+		delete(s.waiting, t)
+		s.mu.Unlock()
 	}
 	return draw, ctx.Err()
 }
@@ -105,33 +113,47 @@ func (s *scheduler) travel(ctx context.Context, name, kind string) (draw uint64,
 func (s *scheduler) arrive() (arrived bool, next <-chan time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.trips = slices.DeleteFunc(s.trips, func(t *trip) bool { return t.lost() != nil })
-	slices.SortFunc(s.trips, func(a, b *trip) int { return cmp.Compare(a.name, b.name) })
-	first := -1
-	for i, t := range s.trips {
-		if s.held[t.kind] > 0 {
+	slices.SortFunc(s.fresh, func(a, b *trip) int { return cmp.Compare(a.name, b.name) })
+	for _, t := range s.fresh {
+		if s.setAside(t) {
 			continue
 		}
 		if t.due.IsZero() {
 			t.due = time.Now().Add(s.delay())
 		}
-		if first < 0 || t.due.Before(s.trips[first].due) {
-			first = i
-		}
+		at := sort.Search(len(s.queue), func(i int) bool {
+			return cmp.Or(s.queue[i].due.Compare(t.due), cmp.Compare(s.queue[i].name, t.name)) > 0
+		})
+		s.queue = slices.Insert(s.queue, at, t)
 	}
-	if first < 0 {
+	s.fresh = nil
+	for len(s.queue) > 0 && s.setAside(s.queue[0]) {
+		s.queue = s.queue[1:]
+	}
+	if len(s.queue) == 0 {
 		return false, nil
 	}
-	t := s.trips[first]
+	t := s.queue[0]
 	if wait := time.Until(t.due); wait > 0 {
 		return false, time.After(wait)
 	}
-	s.trips = slices.Delete(s.trips, first, first+1)
+	s.queue = s.queue[1:]
 	if s.random != nil {
 		t.arrived <- s.random.Uint64()
 	}
 	close(t.arrived)
 	return true, nil
+}
+
+// setAside reports whether a trip cannot arrive now. It keeps one whose destination is held.
+func (s *scheduler) setAside(t *trip) bool {
+	if t.lost() != nil {
+		return true
+	}
+	if s.held[t.kind] > 0 {
+		s.waiting[t] = true
+	}
+	return s.waiting[t]
 }
 
 // delay returns how long a call or delivery takes to arrive: zero, or a random time in a shuffled run. Most
@@ -150,6 +172,8 @@ func (s *scheduler) delay() time.Duration {
 func (s *scheduler) hold(kind string, by int) {
 	s.mu.Lock()
 	s.held[kind] += by
+	s.fresh = slices.AppendSeq(s.fresh, maps.Keys(s.waiting))
+	clear(s.waiting)
 	s.mu.Unlock()
 	s.poke()
 }
