@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/entitytest"
 	"writ/internal/tools/export"
@@ -104,6 +105,31 @@ func testExportOfAClusterAndOfItsBackup(t *testing.T) {
 	call(t, "export", "--from", archive, "--tenant", "acme").says(t, 1, `no entities of tenant "acme"`)
 	call(t, "export", "--kind", "til", "--addr", c.Addresses("n1").GRPC).says(t, 1, `no kind "til"`)
 	call(t, "export", "--at", "2026-03-01T14:30:00Z").says(t, 2, "add --from")
+}
+
+// An entity with one small table costs one call, and the pages of a table come without the entity's history.
+func TestExportAsksOnceForASmallTable(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) { //nolint:thelper // the test itself
+		const tills = 200
+		c := operate(t, 1, exportKinds, twoShards)
+		for i := range tills {
+			entitytest.Call(t, c.Client(), exportAdd(), fmt.Sprint(i), &tally{Value: 2})
+		}
+		if res := c.writ("export", "--kind", "till", "--tables"); !strings.Contains(res.err, "400 table entries") {
+			t.Error(res.err)
+		}
+		metrics := getPage(t, c.Addresses("n1").HTTP+"/metrics")
+		_, count, _ := strings.Cut(metrics, `writ_requests_total{code="OK",method="writ.v1.CatalogService/Show",protocol="grpc"}`)
+		var calls int
+		if _, err := fmt.Sscan(count, &calls); err != nil || calls > tills*5/4 { // the first calls do not know the table
+			t.Errorf("the export of %d entities has made %d calls: %v", tills, calls, err)
+		}
+
+		page, err := c.Client().Show(t.Context(), "till", "0", client.ShowOptions{Table: string(exportRows), TablesOnly: true})
+		if err != nil || len(page.GetEntries()) != 2 || len(page.GetCommands()) > 0 || page.GetEntity() != nil {
+			t.Errorf("a page of a table is %v: %v", page, err)
+		}
+	})
 }
 
 // An export of more than a page stops looking for tables if the kind has none, but finds a single one.

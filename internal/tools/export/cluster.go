@@ -18,6 +18,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
 )
 
 const (
@@ -53,6 +54,8 @@ type clusterReader struct {
 	Cluster
 	sel   Selection
 	items chan item
+	// lastTable is the name of a table that a recent entity had.
+	lastTable atomic.Value
 
 	began    time.Time
 	progress func(done, total int)
@@ -199,24 +202,33 @@ func (r *clusterReader) entity(ctx context.Context, name Line, e client.Entity[p
 	return nil
 }
 
+// tables exports an entity's tables. The call that asks for their names also reads the table that the previous entity
+// had, so that most entities with one small table need no second call.
 func (r *clusterReader) tables(ctx context.Context, l Line) error {
-	call, cancel := context.WithTimeout(ctx, r.Timeout)
-	shown, err := r.Client.Show(call, l.Kind, l.ID, client.ShowOptions{Limit: pageSize})
-	cancel()
+	show := func(table, from string) (*writv1.ShowResponse, error) {
+		call, cancel := context.WithTimeout(ctx, r.Timeout)
+		defer cancel()
+		return r.Client.Show(call, l.Kind, l.ID, client.ShowOptions{Limit: pageSize, Table: table, From: from, TablesOnly: true})
+	}
+	guess, _ := r.lastTable.Load().(string)
+	first, err := show(guess, "")
 	if err != nil {
 		return err
 	}
-	if slices.Contains(shown.GetMore(), "tables") {
+	if slices.Contains(first.GetMore(), "tables") {
 		return fmt.Errorf("it has more than %d tables, which only an export from a backup can read", pageSize)
 	}
+	if names := first.GetTables(); len(names) > 0 && !slices.Contains(names, guess) {
+		r.lastTable.Store(names[0])
+	}
 	l.Part = PartTable
-	for _, l.Table = range shown.GetTables() {
+	for _, l.Table = range first.GetTables() {
 		for from, more := "", true; more; {
-			call, cancel := context.WithTimeout(ctx, r.Timeout)
-			page, err := r.Client.Show(call, l.Kind, l.ID, client.ShowOptions{Limit: pageSize, Table: l.Table, From: from})
-			cancel()
-			if err != nil {
-				return err
+			page := first
+			if l.Table != guess || from != "" {
+				if page, err = show(l.Table, from); err != nil {
+					return err
+				}
 			}
 			for _, e := range page.GetEntries() {
 				l.Key = stored.KeyText(e.GetKey())
