@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/base/fieldtype"
+	"writ/base/wire"
 )
 
 // These patterns and isWholeNumber check numbers and durations more strictly than protojson does. For example, protojson reads
@@ -90,13 +91,10 @@ func Command(m Types, typeName string, v *Value) (*anypb.Any, error) {
 	packed := &anypb.Any{}
 	if url != nil {
 		err = unmarshal(read, v.Raw, packed, mt.Descriptor())
-		packed.TypeUrl = "type.googleapis.com/" + string(mt.Descriptor().FullName())
 	} else {
-		command := mt.New().Interface()
-		if err = Unmarshal(read, v.Raw, command); err == nil {
-			err = anypb.MarshalFrom(packed, command, proto.MarshalOptions{Deterministic: true, AllowPartial: true})
-		}
+		packed.Value, err = wire.Build(mt, len(v.Raw), func(command proto.Message) error { return Unmarshal(read, v.Raw, command) })
 	}
+	packed.TypeUrl = "type.googleapis.com/" + string(mt.Descriptor().FullName())
 	if err != nil {
 		return nil, fmt.Errorf("its fields do not fit %s", mt.Descriptor().FullName())
 	}

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"slices"
 	"sync"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -12,6 +13,7 @@ type layout struct {
 	desc     protoreflect.MessageDescriptor
 	fields   []field  // by index
 	byNumber []*field // for the numbers below denseNumbers
+	byRank   []*field // see rankOf
 	// irregular is set if the message can have extensions, which a view cannot show.
 	irregular bool
 	isAny     bool
@@ -71,7 +73,9 @@ func newLayout(desc protoreflect.MessageDescriptor, known map[protoreflect.Messa
 			l.byNumber = append(l.byNumber, make([]*field, max(0, number+1-len(l.byNumber)))...)
 			l.byNumber[number] = f
 		}
+		l.byRank = append(l.byRank, f)
 	}
+	slices.SortFunc(l.byRank, func(a, b *field) int { return a.rank - b.rank })
 	return l
 }
 

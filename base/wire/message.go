@@ -42,17 +42,17 @@ func (m *message) parse(l *layout, data []byte) {
 		case f.isMap:
 			m.addEntry(f, data[r.content:r.end])
 		default:
-			m.set(f, data[r.content:r.end])
+			v, zero := f.decode(data[r.content:r.end])
+			m.store(f, v, zero)
 		}
 		at = r.end
 	}
 }
 
-func (m *message) set(f *field, content []byte) {
+func (m *message) store(f *field, v protoreflect.Value, zero bool) {
 	for _, rival := range f.rivals {
 		m.values[rival] = protoreflect.Value{}
 	}
-	v, zero := f.decode(content)
 	if zero && !f.presence {
 		v = protoreflect.Value{}
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -32,10 +33,19 @@ import (
 )
 
 const source = `syntax = "proto3"; package t; import "writ/schema/v1/options.proto";
-import "google/protobuf/duration.proto"; import "google/protobuf/timestamp.proto";
+import "google/protobuf/duration.proto"; import "google/protobuf/timestamp.proto"; import "google/protobuf/wrappers.proto";
 enum Side { BUY = 0; SELL = 1; }
 message Line { string sku = 1; int64 qty = 2; string price = 3 [(writ.schema.v1.field) = {type: DECIMAL, default: "0", given: true}]; }
 message Shop { repeated Line lines = 1; map<string, Line> by_name = 2; repeated int32 counts = 3; }
+message Flat {
+	oneof choice { string text = 1; Line item = 2; } Flat next = 30; repeated Flat others = 3; Numbers numbers = 4; repeated Line lines = 5;
+	oneof other { bool flag = 7; google.protobuf.Duration trial = 6; } google.protobuf.Timestamp at = 8; google.protobuf.Int64Value count = 9;
+	string data = 10 [(writ.schema.v1.field).type = JSON]; repeated string names = 11; bytes blob = 12; optional bytes key = 13;
+}
+message Numbers {
+	bool a = 16; int32 b = 1; sint32 c = 2; uint32 d = 3; int64 e = 4; sint64 f = 5; uint64 g = 6; fixed32 h = 7; sfixed32 i = 8; fixed64 j = 9;
+	sfixed64 k = 10; float l = 11; double m = 12; Side side = 13; optional int32 p = 14; repeated double u = 15; repeated Side sides = 17;
+}
 message All {
 	All next = 1; repeated All others = 2; map<string, All> named = 3; Line line = 4 [(writ.schema.v1.field).default_if_unset = true];
 	bool a = 5; int32 b = 6; sint32 c = 7; uint32 d = 8; int64 e = 9; sint64 f = 10; uint64 g = 11; fixed32 h = 12; sfixed32 i = 13;
@@ -58,12 +68,12 @@ message All {
 func types(tb testing.TB) stored.Types {
 	tb.Helper()
 	quoted, _ := json.Marshal(source) // a string always encodes
-	app, err := manifest.Parse([]byte(`{"app": "t", "protos": {"t.proto": ` + string(quoted) + `}, "kinds": [{"name": "k", "state": "t.All", "events": ["t.Shop"]}]}`))
+	app, err := manifest.Parse([]byte(`{"app": "t", "protos": {"t.proto": ` + string(quoted) + `}, "kinds": [{"name": "k", "state": "t.All", "events": ["t.Shop", "t.Flat"]}]}`))
 	if err != nil {
 		tb.Fatal(err)
 	}
 	known := new(protoregistry.Types)
-	for _, name := range []string{"t.All", "t.Shop"} {
+	for _, name := range []string{"t.All", "t.Shop", "t.Flat"} {
 		if err := known.RegisterMessage(app.Message(name)); err != nil {
 			tb.Fatal(err)
 		}
@@ -277,6 +287,31 @@ func TestShortMessagesAreEncodedAsUsual(t *testing.T) {
 		got, err := wire.Read(of, data)
 		if want, _ := wire.Expand(of, data); err != nil || !bytes.Equal(encode(t, got), encode(t, want)) {
 			t.Fatalf("seed %d: %x is encoded as %x, want %x (%v)", seed, data, encode(t, got), encode(t, want), err)
+		}
+	}
+}
+
+// A draft has the encoding of dynamicpb, also if the JSON gives zeros, nulls and empty lists.
+func TestJSONIsEncodedAsUsual(t *testing.T) {
+	t.Parallel()
+	const seed = 3
+	all, g := types(t), generator{rand.New(rand.NewPCG(seed, 0)), false}
+	for i := range 1000 {
+		of := typeOf(all, pick[protoreflect.FullName](g, "t.Flat", "t.Flat", "t.Flat", "t.Shop"))
+		m, err := wire.Expand(of.Descriptor(), g.message(of.Descriptor(), 3))
+		if err != nil {
+			t.Fatal(err)
+		}
+		text, err := protojson.MarshalOptions{EmitUnpopulated: i%2 == 0}.Marshal(m)
+		if err != nil {
+			t.Fatal(err)
+		}
+		fill := func(m proto.Message) error { // twice, as for a decimal that is written as a number
+			return errors.Join(protojson.Unmarshal(text, m), protojson.Unmarshal(text, m))
+		}
+		got, err := wire.Build(of, wire.Tiny, fill)
+		if err = errors.Join(err, fill(m)); err != nil || !bytes.Equal(got, encode(t, m)) {
+			t.Fatalf("seed %d: %s is encoded as %x, want %x (%v)", seed, text, got, encode(t, m), err)
 		}
 	}
 }
