@@ -135,14 +135,12 @@ def found(c: Context, s: Conversation, result: Text) -> Next[Conversation]:
     return think(c, s, Message("tool", result.text))
 
 
-# [START mail]
 @ask.step
 def decided(c: Context, s: Conversation, decision: Decide) -> Next[Conversation]:
     if not decision.approved:
         return think(c, s, Message("tool", "The mail was not approved."))
     mail.emit(c, c.id, Text(s.text))  # not a request of the saga, so Stop neither drops it nor waits for it
     return think(c, s, Message("tool", "The mail is on its way."))
-    # [END mail]
 
 
 @ask.recovery
@@ -176,13 +174,11 @@ def stop(c: Context, s: Conversation, cmd: Stop) -> Empty:
     return Empty()
 
 
-# [START report]
 @conversations.command_with(at_least_once=True)
 def report(c: Context, s: Conversation, cmd: Report) -> Empty:
     if s.status == "working" and s.round == cmd.round:
         s.text = cmd.draft
     return Empty()
-    # [END report]
 
 
 # [START function]

@@ -64,10 +64,8 @@ func orders() entity.Definer {
 		}
 		s.Status = "charging"
 		c.CancelTimer("expiry")
-		// [START deadline]
 		payment := &v1.Payment{Card: cmd.Card, AmountMinor: s.AmountMinor}
 		Payments.EmitWith(c, c.ID(), payment, entity.EmitOptions{Key: "charge/" + c.ID(), Deadline: c.Time().Add(time.Hour)})
-		// [END deadline]
 		return s, c.ReplyLater(20 * time.Second) // s is the reply if the answer takes longer
 	})
 

@@ -116,11 +116,9 @@ func scheduling(k *entity.Kind[*v1.Subscription]) {
 func charging(k *entity.Kind[*v1.Subscription]) {
 	// [START sink]
 	Renew.Handle(k, func(c *entity.Context, s *v1.Subscription, _ *v1.Renew) (*v1.Subscription, error) {
-		// [START key]
 		s.Invoices++
 		charge := &v1.Charge{Customer: c.ID(), AmountMinor: s.PriceMinor}
 		Charges.EmitWithKey(c, c.ID(), charge, fmt.Sprintf("invoice/%s/%d", c.ID(), s.Invoices))
-		// [END key]
 		return s, nil
 	}, entity.Private())
 

@@ -144,7 +144,7 @@ func TestOnlyListedSkipsPass(t *testing.T) {
 
 // A node that is killed before the sender has begun shows the reader nothing.
 func TestWalkthroughKillsWhileItSends(t *testing.T) {
-	text, err := os.ReadFile("../../docs/start/grow.md")
+	text, err := os.ReadFile("../../docs/start/quick.md")
 	if err != nil {
 		t.Fatal(err)
 	}

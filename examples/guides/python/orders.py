@@ -120,10 +120,8 @@ def pay(c: writ.Context, s: Order, cmd: Pay) -> Order:
         raise writ.Reject("NOT_OPEN", "the order is not open")
     s.status = "charging"
     c.cancel_timer("expiry")
-    # [START deadline]
     payment = Payment(cmd.card, s.amount_minor)
     payments.emit(c, c.id, payment, key=f"charge/{c.id}", deadline=timedelta(hours=1))
-    # [END deadline]
     c.reply_later(timedelta(seconds=20))
     return s  # the reply if the answer takes longer
 

@@ -150,10 +150,8 @@ charges = subscriptions.sink("processor", Charge, ChargeResult, {"http": {"key_w
 
 @subscriptions.command_with(private=True)
 def renew(c: writ.Context, s: Subscription, cmd: Renew) -> Subscription:
-    # [START key]
     s.invoices += 1
     charges.emit(c, c.id, Charge(c.id, s.price_minor), key=f"invoice/{c.id}/{s.invoices}")
-    # [END key]
     return s
 
 

@@ -71,7 +71,6 @@ class BillingTest(unittest.TestCase):
                 self.from_usage_to_notice(seed)
 
     def from_usage_to_notice(self, seed: int) -> None:
-        # [START flow]
         start = datetime(2027, 1, 31, tzinfo=UTC)
         with Runtime(billing.app, notify.app, now=start, sink_functions=True, seed=seed) as runtime:
             api.dependency_overrides[get_client] = runtime.async_client
@@ -93,7 +92,6 @@ class BillingTest(unittest.TestCase):
             self.assertEqual(runtime.get(invoices, "ann.2027-02").status, "paid")
         self.assertEqual(list(books.values()), [(1200, "declined"), (1200, "declined")])
         self.assertEqual(list(notices.values()), ["overdue", "paid"])
-        # [END flow]
 
     def test_an_open_saga_follows_the_next_release(self) -> None:
         with Runtime(billing.app, sink_functions=True) as runtime:

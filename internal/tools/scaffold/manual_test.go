@@ -61,9 +61,9 @@ func TestManualLinksOnlyToItself(t *testing.T) {
 		}
 	}
 	for page, want := range map[string]string{
-		"README.md":          "See the internals.",
-		"guides/kinds.md":    "[sink](sinks.md)",
-		"reference/sagas.md": "`entity.NewStep[M](saga, \"new\", \"old\")`",
+		"README.md":       "See the internals.",
+		"guides/kinds.md": "[sink](sinks.md)",
+		"guides/sagas.md": "`entity.NewStep[M](saga, \"new\", \"old\")`",
 	} {
 		if !strings.Contains(read(t, manual, page), want) {
 			t.Errorf("%s lacks %q", page, want)

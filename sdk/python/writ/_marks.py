@@ -1,4 +1,10 @@
-"""Tells the copies of an object in a JSON field from new objects."""
+"""Tells the copies of an object in a JSON field from new objects.
+
+A marked copy keeps what the model hides of its original. The marked copies are those of `replace`, and a pydantic
+model's `model_copy`, `copy.copy` and `copy.deepcopy`. The results of a constructor, `dataclasses.replace` and `{**old}`
+are new, as is a dataclass or `TypedDict` within a deep copy. A marked copy counts as new too if it has another id, if
+it becomes another variant of a union, or if its original stays stored.
+"""
 
 import copy
 import threading

@@ -1,4 +1,10 @@
-/** Tells the copies of an object in a JSON field from new objects. */
+/**
+ * Tells the copies of an object in a JSON field from new objects.
+ *
+ * A marked copy keeps what the schema hides of its original. The marked copies are those of replace, a spread and
+ * Object.assign. A literal and the results of structuredClone and of a schema's parse are new. A marked copy counts as
+ * new too if it has another id, if it becomes another variant of a union, or if its original stays stored.
+ */
 import { isPlain } from "./values.js";
 
 /** What a copy knows about its origin. */

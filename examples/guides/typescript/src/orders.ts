@@ -63,11 +63,9 @@ export const pay = orders.command(Pay, Order, (c, s, cmd) => {
   if (s.status !== "open") throw new Reject("NOT_OPEN", "the order is not open");
   s.status = "charging";
   c.cancelTimer("expiry");
-  // [START deadline]
   const payment = { card: cmd.card, amount_minor: s.amount_minor };
   const deadline = new Date(c.time.getTime() + 3600 * 1000);
   payments.emit(c, c.id, payment, { key: `charge/${c.id}`, deadline });
-  // [END deadline]
   c.replyLater(20 * 1000);
   return s; // the reply if the answer takes longer
 });

@@ -80,11 +80,9 @@ export const charges = subscriptions.sink("processor", Charge, ChargeResult, {
 });
 
 subscriptions.command(Renew, Subscription, (c, s) => {
-  // [START key]
   s.invoices++;
   const charge = { customer: c.id, amount_minor: s.price_minor };
   charges.emit(c, c.id, charge, { key: `invoice/${c.id}/${s.invoices}` });
-  // [END key]
   return s;
 }, { private: true });
 

@@ -32,7 +32,6 @@ test.beforeEach(() => [books, notices].forEach((record) => record.clear()));
 
 for (const seed of [0, 1]) { // the second run has crashes
   test(`a transfer ends the retries, seed ${seed}`, async () => {
-    // [START flow]
     const now = new Date("2027-01-31T00:00:00Z");
     await using runtime = await Runtime.start([billing.app, notify.app], { now, sinkFunctions: true, seed });
     await runtime.call(billing.openAccount, "ann", { card: "empty" });
@@ -51,7 +50,6 @@ for (const seed of [0, 1]) { // the second run has crashes
     assert.equal((await runtime.get(billing.invoices, "ann.2027-02")).status, "paid");
     assert.deepEqual([...books.values()], ["1200 declined", "1200 declined"]);
     assert.deepEqual([...notices.values()], ["overdue", "paid"]);
-    // [END flow]
   });
 }
 
