@@ -33,6 +33,7 @@ func TestSnippetsMatchTheirSources(t *testing.T) {
 func TestGuidesShowEachLanguage(t *testing.T) {
 	walk(t, filepath.Join(root, "docs/guides"), ".md", func(page, text string) {
 		written := pages.WithoutSnippets(text)
+		linksOnly := filepath.Base(page) == "chaos.md" // its programs are too long to show
 		for language, info := range map[string]string{"Go": "go", "Python": "python", "TypeScript": "ts"} {
 			if info == "ts" && filepath.Base(page) == "grpc.md" {
 				continue // the tests have no gRPC library for Node.js
@@ -42,7 +43,9 @@ func TestGuidesShowEachLanguage(t *testing.T) {
 			}
 			if strings.Contains(written, "```"+info+"\n") {
 				t.Errorf("%s has a %s block without a source: see \"Code in the manual\" in CONTRIBUTING.md", page, language)
-			} else if label := "[" + language + "]("; strings.Count(text, label) == strings.Count(written, label) {
+			} else if label := "[" + language + "]("; linksOnly && !strings.Contains(text, label) {
+				t.Errorf("%s has no link to %s code", page, language)
+			} else if !linksOnly && strings.Count(text, label) == strings.Count(written, label) {
 				t.Errorf("%s has no %s snippet", page, language)
 			}
 		}
