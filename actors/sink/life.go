@@ -13,7 +13,7 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// stage is a state in the life of a call. docs/internals/calls.md draws the state machine, and a test compares that
+// stage is a state in the life of a call. docs/internals/lanes.md draws the state machine, and a test compares that
 // diagram with the code. [Set.Next] makes the transitions between attempts, [Attempt.End] those that follow from an
 // attempt, and [Set.Decide] those of operators.
 type stage string

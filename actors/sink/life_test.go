@@ -171,7 +171,7 @@ func TestLifeOfACallFollowsTheManual(t *testing.T) {
 	payer := entity.NewKind[*sinkv1.Counts]("account")
 	entity.On(payer, func(*entity.Context, *sinkv1.Counts, *sinkv1.Answer) error { return nil })
 	registry, err := entity.NewRegistry(payer)
-	page, unread := os.ReadFile("../../docs/internals/calls.md")
+	page, unread := os.ReadFile("../../docs/internals/lanes.md")
 	if err := errors.Join(err, unread); err != nil {
 		t.Fatal(err)
 	}
@@ -190,7 +190,7 @@ func TestLifeOfACallFollowsTheManual(t *testing.T) {
 			l.run()
 		})
 	}
-	_, diagram, _ := strings.Cut(string(page), "stateDiagram") // a picture of the ordinary path comes before it
+	_, diagram, _ := strings.Cut(string(page), "stateDiagram") // the page has other sorts of diagrams before it
 	drawn := regexp.MustCompile(`\w+ --> \w+`).FindAllString(diagram, -1)
 	slices.Sort(drawn)
 	if made := slices.Sorted(maps.Keys(seen)); !slices.Equal(made, drawn) {

@@ -1,4 +1,4 @@
-// Package workerproto defines the frames that nodes and workers exchange. docs/reference/worker-protocol.md
+// Package workerproto defines the frames that nodes and workers exchange. docs/internals/worker-protocol.md
 // specifies them.
 package workerproto
 

@@ -38,7 +38,7 @@ func (h *Host) watchPeers() {
 		}
 		if rounds >= outvotedRounds {
 			h.exit(fmt.Errorf("the history of data directory %s has forked from that of %s, a majority of the cluster: either it or theirs are copies that have run apart. "+
-				"Its data is unchanged. Switch the copies off, and see docs/operate/node-failures.md", h.config.Dir, strings.Join(forked, ", ")))
+				"Its data is unchanged. Switch the copies off, and see docs/operate/troubleshooting.md#a-node-was-started-from-a-copy", h.config.Dir, strings.Join(forked, ", ")))
 		}
 	}
 }

@@ -110,7 +110,7 @@ func (f *Formation) rejoin(ctx context.Context, r identityRecord) (bool, error) 
 		if r.Loss.Promised {
 			never = fmt.Sprintf("; if that cluster was never formed (none of its nodes has ever served), clear the directory %s and start the node again", f.config.Identity.dir)
 		}
-		f.notice.set(fmt.Sprintf("%s; the data was moved to %s, and the node is waiting to rejoin cluster %s: %s; start the other nodes (a majority must still have its data)%s; if that is not possible, see Damage to a file in docs/operate/disks.md",
+		f.notice.set(fmt.Sprintf("%s; the data was moved to %s, and the node is waiting to rejoin cluster %s: %s; start the other nodes (a majority must still have its data)%s; if that is not possible, see docs/operate/troubleshooting.md#the-log-is-damaged",
 			r.Loss.Reason, directory, r.ClusterID, cause(err), never))
 		return false, nil
 	}

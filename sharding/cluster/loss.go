@@ -186,7 +186,7 @@ func isEmpty(dir string) (bool, error) {
 // explain writes two files into the quarantine directory "to": one with the reason for the quarantine, and a
 // copy of the identity that the node had when it wrote the data.
 func (id *Identity) explain(to string, r identityRecord) error {
-	text := fmt.Sprintf("Moved to quarantine by node %s of cluster %s, incarnation %s, for this reason:\n\n%s\n\nThe node rejoins its cluster and replicates from the other nodes. Keep this directory until that\nhas finished. See \"Damage to a file\" in docs/operate/disks.md.\n",
+	text := fmt.Sprintf("Moved to quarantine by node %s of cluster %s, incarnation %s, for this reason:\n\n%s\n\nThe node rejoins its cluster and replicates from the other nodes. Keep this directory until that\nhas finished. See docs/operate/troubleshooting.md#the-log-is-damaged.\n",
 		r.Name, r.ClusterID, r.Loss.Former, r.Loss.Reason)
 	r.Loss = nil
 	identity, err := encodeIdentity(r)

@@ -7,7 +7,7 @@
 //
 // Two tables define the test. [allFeatures] lists the parts of the application, each with its
 // clients, its deployable options, its advised repairs and its checks. [allActions] lists the
-// actions. CONTRIBUTING.md explains how to add to them, and how to rerun a seed.
+// actions. test/README.md explains how to add to them, and docs/internals/fault-testing.md how to rerun a seed.
 //
 // [TestPowerCuts] uses the same nodes, but draws nothing: it cuts the power at every step of [allOperations].
 package combined

@@ -15,7 +15,7 @@ func TestManualSite(t *testing.T) {
 	if _, err := os.Stat(site); err != nil {
 		t.Skip(`SKIP: run "make docs" first`)
 	}
-	b := openTab(t, "file://"+site+"/guides/workers.html")
+	b := openTab(t, "file://"+site+"/guides/sinks.html")
 	look := func(name string) {
 		b.await(`() => [...document.querySelectorAll(".tabbed-set")].every((tabs) => /\.py\s*$/.test(tabs.innerText))`)
 		for _, width := range []int{360, 1280} {

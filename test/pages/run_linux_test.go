@@ -32,12 +32,19 @@ func TestPages(t *testing.T) {
 		if err != nil {
 			t.Errorf("%s: %v", path, err)
 		}
-		if len(blocks) == 0 || path == afterQuickStart {
+		if len(blocks) == 0 {
 			return
 		}
 		t.Run(strings.TrimSuffix(filepath.Base(strings.TrimSuffix(path, "/README.md")), ".md"), func(t *testing.T) {
 			t.Parallel() // they wait most of the time
 			r := reader{page: path, program: program, machines: map[string]*machine{}}
+			var inContainers []pages.Block
+			if i := slices.IndexFunc(blocks, func(b pages.Block) bool { return b.Text == "make up\n" }); path == quickStart && i >= 0 {
+				blocks, inContainers = blocks[:i], blocks[i:]
+			}
+			if path == recoveryPage {
+				blocks = followRecovery(t, program, blocks)
+			}
 			r.prepare(t, blocks)
 			if !r.follow(t, blocks) {
 				return
@@ -46,10 +53,9 @@ func TestPages(t *testing.T) {
 			case tutorial:
 				r.block(t, pages.Block{Text: afterTutorial})
 			case quickStart:
-				r.page = afterQuickStart
-				t.Run("grow", func(t *testing.T) {
+				t.Run("containers", func(t *testing.T) {
 					needContainers(t)
-					r.follow(t, blocksOf(t, afterQuickStart))
+					r.follow(t, inContainers)
 				})
 			}
 		})
@@ -60,9 +66,25 @@ const (
 	tutorial    = "docs/start/tutorial.md"
 	quickStart  = "docs/start/quick.md"
 	clusterPage = "docs/operate/cluster.md"
-	// afterQuickStart starts containers in the clone of the quick start.
-	afterQuickStart = "docs/start/grow.md"
+	// recoveryPage has two procedures that start from different clusters: a restore, and a forced recovery.
+	recoveryPage = "docs/operate/disaster-recovery.md"
 )
+
+// followRecovery runs the blocks of the forced recovery on machines of their own, and returns the blocks before them.
+func followRecovery(t *testing.T, program string, blocks []pages.Block) []pages.Block {
+	t.Helper()
+	before, _, found := strings.Cut(read(t, recoveryPage), "\n## Recover from the surviving nodes\n")
+	first := slices.IndexFunc(blocks, func(b pages.Block) bool { return b.Line > strings.Count(before, "\n") })
+	if !found || first < 0 {
+		t.Fatalf("%s has no commands for a forced recovery", recoveryPage)
+	}
+	t.Run("forced", func(t *testing.T) {
+		r := reader{page: recoveryPage, program: program, machines: map[string]*machine{}, survivor: true}
+		r.prepare(t, blocks[first:])
+		r.follow(t, blocks[first:])
+	})
+	return blocks[:first]
+}
 
 func blocksOf(t *testing.T, page string) []pages.Block {
 	t.Helper()
@@ -97,6 +119,7 @@ type reader struct {
 	first         string   // the machine of blocks that name none
 	servers       []server // those that answer, but need not be ready yet
 	typed         int      // blocks so far
+	survivor      bool     // the reader starts from a running cluster, and not from a backup
 }
 
 // server is a command that stays in the foreground.
@@ -128,10 +151,14 @@ func (r *reader) prepare(t *testing.T, blocks []pages.Block) {
 		switch r.page {
 		case clusterPage:
 			r.giveCredentials(t)
-		case "docs/operate/restore.md":
+		case recoveryPage:
 			r.giveCredentials(t)
-			r.block(t, pages.Block{Text: beforeRestore})
-		case "docs/operate/nodes.md", "docs/operate/upgrade.md", "docs/operate/recover.md":
+			if r.survivor {
+				r.startCluster(t)
+			} else {
+				r.block(t, pages.Block{Text: beforeRestore})
+			}
+		case "docs/operate/upgrade.md":
 			r.giveCredentials(t)
 			r.startCluster(t)
 		}
@@ -140,6 +167,8 @@ func (r *reader) prepare(t *testing.T, blocks []pages.Block) {
 		if !r.machines[r.first].do(`unset GOBIN; mkdir -p "$(go env GOPATH)/bin"; mount -t tmpfs bin "$(go env GOPATH)/bin"`) {
 			t.Fatalf("a directory for binaries: %s", r.machines[r.first].read("log"))
 		}
+		// With the Makefile's settings, the project reuses the packages that are compiled already.
+		r.block(t, pages.Block{Text: `export CGO_ENABLED=0 GOFLAGS="$(go env GOFLAGS) -trimpath"`})
 	case r.page == guidesCode, r.page == sagasCode, r.page == agentCode: // they start their own cluster
 		r.clone(t, place{alone: true, path: "/pages"})
 	default:

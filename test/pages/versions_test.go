@@ -19,7 +19,7 @@ func TestTestedVersionsAreThePinnedOnes(t *testing.T) {
 	for _, line := range regexp.MustCompile(`(?m)^(\w+)=v?(\S+)`).FindAllStringSubmatch(read("scripts/versions"), -1) {
 		pinned[line[1]] = line[2]
 	}
-	const page = "docs/reference/tested-versions.md"
+	const page = "docs/reference/compatibility.md"
 	rows := regexp.MustCompile("(?m)^\\|[^|]+\\| ([^|]+) \\|.*`(\\w+)` \\|$").FindAllStringSubmatch(read(page), -1)
 	if len(rows) == 0 {
 		t.Fatalf("%s names no variable", page)

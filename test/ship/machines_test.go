@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Three machines go through "On machines" in docs/operate/install.md, and then through reboots and power cuts.
+// Three machines go through "Run the nodes under systemd" in docs/operate/cluster.md, and then through reboots and power cuts.
 func TestMachines(t *testing.T) {
 	if os.Getenv("MACHINES") == "" {
 		t.Skip("SKIP: no machines:", cmp.Or(os.Getenv("MACHINES_MISSING"), `"scripts/stage/machines" starts them`))

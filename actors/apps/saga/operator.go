@@ -154,7 +154,7 @@ func (m *Machine) settle(c Change) (err error) {
 	answer := Answer{State: recordv1.SagaCall_DONE, Settled: true}
 	switch {
 	case len(found) == 0 && m.Restore != nil:
-		return errors.New(`it has no such call to settle; a call that is still in its lane is settled with "writ sinks settle", and if the sink has no record of it, see docs/operate/recover.md#calls-without-a-record`)
+		return errors.New(`it has no such call to settle; a call that is still in its lane is settled with "writ sinks settle", and if the sink has no record of it, see docs/operate/disaster-recovery.md#calls-without-a-record`)
 	case len(found) == 0:
 		return errors.New(`it has no such call to settle; a sink's unknown call is settled with "writ sinks settle"`)
 	case len(found) > 1:

@@ -178,7 +178,7 @@ func TestDevSaysWhatItWaitsFor(t *testing.T) {
 	if err != nil {
 		t.Error(err)
 	}
-	for _, words := range []string{"n1 is not ready: memory: ", filepath.Join(dir, "n1", "quarantine"), "start the other nodes", "docs/operate/disks.md"} {
+	for _, words := range []string{"n1 is not ready: memory: ", filepath.Join(dir, "n1", "quarantine"), "start the other nodes", "docs/operate/troubleshooting.md#the-log-is-damaged"} {
 		if strings.Count(said, words) != 1 {
 			t.Errorf("it does not say %q once:\n%s", words, said)
 		}

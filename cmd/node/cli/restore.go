@@ -228,7 +228,7 @@ func (c *clusterStageCommand) change(ctx context.Context, std streams, admin nod
 
 // warnOfHeldSagas warns if sagas are held, or if it cannot tell.
 func warnOfHeldSagas(ctx context.Context, std streams, admin nodev1.AdminServiceClient) {
-	const manual = "docs/operate/sagas.md#release-sagas-after-a-restore"
+	const manual = "docs/operate/disaster-recovery.md#release-sagas-after-a-restore"
 	held, err := adminclient.Sagas(ctx, admin, &nodev1.ListSagasRequest{States: []string{saga.Held}, Count: true})
 	var n uint64
 	for _, c := range held.GetCounts() {

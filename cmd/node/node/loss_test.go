@@ -119,7 +119,7 @@ func testNodeAloneWithADamagedLogWaits(t *testing.T) {
 		}
 		return "", fmt.Errorf("%+v", r)
 	})
-	for _, word := range []string{former, "MANIFEST", filepath.Join(dir, "quarantine"), "docs/operate/disks.md"} {
+	for _, word := range []string{former, "MANIFEST", filepath.Join(dir, "quarantine"), "docs/operate/troubleshooting.md#the-log-is-damaged"} {
 		if !strings.Contains(says, word) {
 			t.Errorf("it says %q, which lacks %q", says, word)
 		}

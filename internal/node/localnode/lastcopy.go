@@ -23,7 +23,7 @@ func (n *Node) lastCopy() string {
 		return ""
 	}
 	return fmt.Sprintf("node %s holds data of cluster %s, which has no majority, and these nodes are running without their data: %s. "+
-		"Do not delete this node's data directory. Bring their directories back, or see docs/operate/recover.md", n.ID, n.ClusterID(), strings.Join(empty, ", "))
+		"Do not delete this node's data directory. Bring their directories back, or see docs/operate/disaster-recovery.md#recover-from-the-surviving-nodes", n.ID, n.ClusterID(), strings.Join(empty, ", "))
 }
 
 // membersOfACluster returns the live nodes that belong to a cluster.

@@ -125,7 +125,7 @@ func uncacheDir(dir string) (size float64, _ error) {
 	return size, err
 }
 
-// restore follows docs/operate/restore.md, and times each step.
+// restore follows docs/operate/disaster-recovery.md, and times each step.
 func (b preparedBackup) restore(ctx context.Context, nodes []*node) (results []result, _ error) {
 	size, err := uncacheDir(b.place())
 	if err != nil {

@@ -58,7 +58,7 @@ await_ready() { for host in "${hosts[@]}"; do writ health --http "$host:7401" --
 # give HOST FILE NAME copies a credential to /etc/writ, where only the user writ can read it.
 give() { on "$1" "install -o writ -m 600 /dev/stdin /etc/writ/$3" <"writ-credentials/$2"; }
 
-# install_node N follows "On machines" in docs/operate/install.md.
+# install_node N follows "Run the nodes under systemd" in docs/operate/cluster.md.
 install_node() {
 	on "host$1" 'cat >writ.deb && dpkg -i writ.deb' <writ.deb
 	for file in public/ca.crt cluster/{gossip.key,tokens.json} "nodes/n$1"/tls.{crt,key}; do give "host$1" "$file" "${file##*/}"; done
