@@ -170,8 +170,6 @@ type ShowOptions struct {
 	// Table names a table whose entries Show also returns, starting at the key From. This needs the "view"
 	// permission.
 	Table, From string
-	// TablesOnly leaves out the entity and its history, which makes a page of a table cheaper.
-	TablesOnly bool
 }
 
 // Show returns an entity with its latest commands, its lanes and its timers.
@@ -183,7 +181,6 @@ func (c *Client) Show(ctx context.Context, kind, id string, opts ...ShowOptions)
 	err = c.search(ctx, pageTimeout, func(ctx context.Context, s writv1.CatalogServiceClient) (err error) {
 		res, err = s.Show(ctx, &writv1.ShowRequest{
 			Entity: &writv1.EntityRef{Kind: kind, Id: id}, Limit: o.Limit, Consistency: consistency(o.Stale), Table: o.Table, TableFrom: []byte(o.From),
-			TablesOnly: o.TablesOnly,
 		})
 		return err
 	})

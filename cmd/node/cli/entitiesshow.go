@@ -38,14 +38,12 @@ func (c *entitiesShowCommand) Run(ctx context.Context, std streams, cl *client.C
 	}
 	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	res, err := cl.Show(ctx, c.Kind, c.ID, client.ShowOptions{
-		Limit: c.Limit, Stale: c.Stale, Table: c.Table, From: string(stored.ParseKey(c.From)), TablesOnly: c.Table != "" && !c.JSON,
-	})
+	res, err := cl.Show(ctx, c.Kind, c.ID, client.ShowOptions{Limit: c.Limit, Stale: c.Stale, Table: c.Table, From: string(stored.ParseKey(c.From))})
 	if err != nil {
 		return err
 	}
 	h := stored.CommandHistoryOf(res, nil)
-	c.doubtTenant(ctx, std, cl, c.Kind, len(res.GetEntries()) == 0 && (h.Version == 0 || c.Table != ""))
+	c.doubtTenant(ctx, std, cl, c.Kind, h.Version == 0 || c.Table != "" && len(res.GetEntries()) == 0)
 	if state := res.GetEntity().GetState(); state != nil {
 		h.State = types.JSON(state)
 	}

@@ -10,7 +10,6 @@ import (
 
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/entitytest"
 	"writ/internal/tools/export"
@@ -107,9 +106,9 @@ func testExportOfAClusterAndOfItsBackup(t *testing.T) {
 	call(t, "export", "--at", "2026-03-01T14:30:00Z").says(t, 2, "add --from")
 }
 
-// An entity with one small table costs one call, and the pages of a table come without the entity's history.
+// An entity with one small table costs one call.
 func TestExportAsksOnceForASmallTable(t *testing.T) {
-	virtual.Test(t, func(t *testing.T) { //nolint:thelper // the test itself
+	virtual.Test(t, func(t *testing.T) {
 		const tills = 200
 		c := operate(t, 1, exportKinds, twoShards)
 		for i := range tills {
@@ -123,11 +122,6 @@ func TestExportAsksOnceForASmallTable(t *testing.T) {
 		var calls int
 		if _, err := fmt.Sscan(count, &calls); err != nil || calls > tills*5/4 { // the first calls do not know the table
 			t.Errorf("the export of %d entities has made %d calls: %v", tills, calls, err)
-		}
-
-		page, err := c.Client().Show(t.Context(), "till", "0", client.ShowOptions{Table: string(exportRows), TablesOnly: true})
-		if err != nil || len(page.GetEntries()) != 2 || len(page.GetCommands()) > 0 || page.GetEntity() != nil {
-			t.Errorf("a page of a table is %v: %v", page, err)
 		}
 	})
 }

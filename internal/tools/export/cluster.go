@@ -208,7 +208,7 @@ func (r *clusterReader) tables(ctx context.Context, l Line) error {
 	show := func(table, from string) (*writv1.ShowResponse, error) {
 		call, cancel := context.WithTimeout(ctx, r.Timeout)
 		defer cancel()
-		return r.Client.Show(call, l.Kind, l.ID, client.ShowOptions{Limit: pageSize, Table: table, From: from, TablesOnly: true})
+		return r.Client.Show(call, l.Kind, l.ID, client.ShowOptions{Limit: pageSize, Table: table, From: from})
 	}
 	guess, _ := r.lastTable.Load().(string)
 	first, err := show(guess, "")

@@ -566,10 +566,8 @@ type ShowRequest struct {
 	// The length of each list: 20 if 0, and never more than 1,000.
 	Limit uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
 	// Also return the entries of this table, from the key table_from on. It needs the permission view.
-	Table     string `protobuf:"bytes,90,opt,name=table,proto3" json:"table,omitempty"`
-	TableFrom []byte `protobuf:"bytes,91,opt,name=table_from,json=tableFrom,proto3" json:"table_from,omitempty"`
-	// Leave out the entity and its history, whose cost would be repeated for each page of a table.
-	TablesOnly    bool `protobuf:"varint,92,opt,name=tables_only,json=tablesOnly,proto3" json:"tables_only,omitempty"`
+	Table         string `protobuf:"bytes,90,opt,name=table,proto3" json:"table,omitempty"`
+	TableFrom     []byte `protobuf:"bytes,91,opt,name=table_from,json=tableFrom,proto3" json:"table_from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -637,13 +635,6 @@ func (x *ShowRequest) GetTableFrom() []byte {
 		return x.TableFrom
 	}
 	return nil
-}
-
-func (x *ShowRequest) GetTablesOnly() bool {
-	if x != nil {
-		return x.TablesOnly
-	}
-	return false
 }
 
 // ShowResponse is an entity with its history.
@@ -1771,16 +1762,14 @@ const file_writ_v1_catalog_proto_rawDesc = "" +
 	"\rCountResponse\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12+\n" +
 	"\x03age\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03age\x12\x1c\n" +
-	"\tunindexed\x18\x03 \x01(\x04R\tunindexed\"\xdd\x01\n" +
+	"\tunindexed\x18\x03 \x01(\x04R\tunindexed\"\xbc\x01\n" +
 	"\vShowRequest\x12*\n" +
 	"\x06entity\x18\x01 \x01(\v2\x12.writ.v1.EntityRefR\x06entity\x126\n" +
 	"\vconsistency\x18\x02 \x01(\x0e2\x14.writ.v1.ConsistencyR\vconsistency\x12\x14\n" +
 	"\x05limit\x18\x03 \x01(\rR\x05limit\x12\x14\n" +
 	"\x05table\x18Z \x01(\tR\x05table\x12\x1d\n" +
 	"\n" +
-	"table_from\x18[ \x01(\fR\ttableFrom\x12\x1f\n" +
-	"\vtables_only\x18\\ \x01(\bR\n" +
-	"tablesOnly\"\xff\t\n" +
+	"table_from\x18[ \x01(\fR\ttableFrom\"\xff\t\n" +
 	"\fShowResponse\x12'\n" +
 	"\x06entity\x18\x01 \x01(\v2\x0f.writ.v1.EntityR\x06entity\x12<\n" +
 	"\aindexes\x18\x02 \x03(\v2\".writ.v1.ShowResponse.IndexesEntryR\aindexes\x129\n" +
