@@ -169,7 +169,7 @@ linters:
       # The test kit sleeps in virtual time.
       - {path: '^(actors/entitytest|cmd/node/testruntime)/', linters: [forbidigo], text: 'synctest'}
       # Commands, events and queries are declared as variables.
-      - {path: '^(examples/(piggybank|shop|billing|guides|sagas)|test/conformance)/', linters: [gochecknoglobals]}
+      - {path: '^(examples/(piggybank|shop|billing|guides|sagas)|test/(conformance|bench/growth/box))/', linters: [gochecknoglobals]}
       # This method makes an Undo satisfy UndoOf, which the linter misses.
       - {path: '^actors/entity/', linters: [unused], text: 'asUndo is unused'}
       # Tests join only short strings.

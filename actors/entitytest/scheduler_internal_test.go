@@ -8,7 +8,7 @@ import (
 
 // A fan-out must not make each step of the scheduler look at all deliveries, whether or not they are held.
 func TestSchedulerLooksAtEachTripAFewTimes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { //nolint:thelper // the test itself
+	synctest.Test(t, func(t *testing.T) {
 		const trips = 1000
 		s, looks := newScheduler(0), 0
 		for i := range trips {

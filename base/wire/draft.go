@@ -63,7 +63,7 @@ func (m *draft) Mutable(d protoreflect.FieldDescriptor) protoreflect.Value {
 func (m *draft) NewField(d protoreflect.FieldDescriptor) protoreflect.Value {
 	f := &m.layout.fields[d.Index()]
 	if f.isList {
-		return protoreflect.ValueOfList(&draftList{list: list{field: f}})
+		return protoreflect.ValueOfList(&draftList{field: f})
 	}
 	return f.newValue()
 }

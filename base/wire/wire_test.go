@@ -265,8 +265,8 @@ func TestResultsStayTheSame(t *testing.T) {
 	for range 1000 {
 		data := g.message(typeOf(all, "t.All").Descriptor(), 3)
 		if m, err := wire.Decode(typeOf(all, "t.All"), data); err == nil {
-			_, _ = fmt.Fprintln(sum, model.Fingerprints(m), model.Fingerprint(fieldtype.Respelled(m, true)), model.Fingerprint(fieldtype.Respelled(m, false)))
-			_, _ = fmt.Fprintln(sum, model.Fingerprint(fieldtype.PlainDecimals(m)))
+			_, _ = fmt.Fprintf(sum, "%v %v %v\n", model.Fingerprints(m), model.Fingerprint(fieldtype.Respelled(m, true)), model.Fingerprint(fieldtype.Respelled(m, false)))
+			_, _ = fmt.Fprintf(sum, "%v\n", model.Fingerprint(fieldtype.PlainDecimals(m)))
 		}
 		text, _ := all.Text(&anypb.Any{TypeUrl: "t.All", Value: data}, protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}) // then nil
 		text, _ = json.Marshal(text)                                                                                                           // protojson's white space varies

@@ -124,8 +124,13 @@ func TestLargeAnswersHoldMemoryUntilTheyAreWritten(t *testing.T) {
 	a := newListAPI(t, 1000)
 	close(a.grants)
 	for _, c := range [][2]string{
-		{http.MethodGet, "/a"}, {http.MethodGet, "/a?encoding=protobuf"}, {http.MethodPost, "/a/Deposit"}, {http.MethodGet, "/a/Deposit/outcome"},
-		{http.MethodGet, "?states=true"}, {http.MethodGet, ":show?id=a&table=t"}, {http.MethodGet, ":journal?id=a"},
+		{http.MethodGet, "/a"},
+		{http.MethodGet, "/a?encoding=protobuf"},
+		{http.MethodPost, "/a/Deposit"},
+		{http.MethodGet, "/a/Deposit/outcome"},
+		{http.MethodGet, "?states=true"},
+		{http.MethodGet, ":show?id=a&table=t"},
+		{http.MethodGet, ":journal?id=a"},
 	} {
 		if w := a.call(t, c[0], c[1], "used", "{}"); w.Code != http.StatusOK || w.held < 2*int64(w.Body.Len()) || a.held.Load() != 0 {
 			t.Errorf("%v: status %d with %d bytes, which held %d and have left %d", c, w.Code, w.Body.Len(), w.held, a.held.Load())

@@ -77,7 +77,7 @@ func serve(ctx context.Context, cl *client.Client, advance func()) {
 		if err != nil {
 			log.Fatal(err)
 		}
-		fmt.Println(count)
+		_, _ = fmt.Fprintln(os.Stdout, count)
 	}
 }
 
