@@ -71,7 +71,8 @@ func (w *commitWindow) endPeriod(now time.Time, quiet bool, inFlight, limit int6
 	size, target := before, w.target()
 	switch {
 	case 3*slow > 2*commits && latency > target:
-		size = max(minWindow, int64(float64(min(size, inFlight))*max(0.5, float64(target)/float64(latency))))
+		// Narrow in one step. A period lasts as long as a commit, so halving would keep all commits late for many seconds.
+		size = max(minWindow, int64(float64(min(size, inFlight))*float64(target)/float64(latency)))
 	case quiet, size >= limit:
 		size = open
 	case latency < target/4:
