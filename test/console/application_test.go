@@ -3,7 +3,6 @@ package console
 import (
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -118,16 +117,8 @@ func TestTheApplication(t *testing.T) {
 
 func TestProblemsOfASource(t *testing.T) {
 	t.Parallel()
-	secrets := filepath.Dir(file(t, "MDEyMzQ1Njc4OWFiY2RlZg=="))
-	n := start(t, 1, "--tokens", tokenFile(t), "--secrets", secrets)[0]
-	define := func(id string) {
-		n.writ(t, "sources", "set", "--yes", "-f", file(t, `{"shop": {"webhook": {"secret": "secret:file", "retry_horizon": "1h"},
-			"routes": {"*": {"kind": "diary", "command": "Deposit", "id": "`+id+`"}}}}`))
-	}
-	send := func(id, data string) {
-		n.mayFail(t, "sources", "send", "shop", "--secrets", secrets, "--http", n.HTTP, "--id", id, "--data", data)
-	}
-	define("/currency")
+	n, send := startWithSource(t)
+	n.defineSource(t, "/currency")
 	send("evt_slow", `{"currency": "slow", "amount_minor": 13}`)
 	send(markup, fmt.Sprintf(`{"reference": %q, "amount_minor": 1}`, markup))
 	send("evt_3", `{"reference": "ann", "amount_minor": 2}`)
@@ -145,23 +136,25 @@ func TestProblemsOfASource(t *testing.T) {
 	b.press("shop")
 	b.look("source", "3 open", "May have taken effect", "No effect", "<img")
 	b.press("Retry all on this page")
-	b.look("retry", "left out because they may have taken effect: 1", "evt_3")
+	b.look("retry", "Left out 1 of 3: a record that may have taken effect", "evt_3")
 	b.press("Retry now")
 	b.see("Resolved 0 of 2 records", "is still open")
 	b.press("Close")
-	define("/reference")
+	n.defineSource(t, "/reference")
 	b.press("Retry all on this page")
 	b.press("Retry now")
 	b.see("Retried 2 records", "1 open")
 	wantSlow("13")
 
 	t.Log("a record that may have taken effect is repeated only by itself, and once for each preview")
-	define("/currency")
-	post := func(what, order, want string) {
+	n.defineSource(t, "/currency")
+	seen := n.preview(t, "action=retry&source=shop&problems=1").Choices[0]
+	post := func(what, problems, want string) {
 		t.Helper()
-		b.holds(what, `import(location.origin + "/console/api.js").then((api) => api.post("repair", {action: "retry", name: "shop", repeat_unknown: true, `+order+`})).then(() => false, (e) => e.message.includes("`+want+`"))`)
+		b.holds(what, fmt.Sprintf(`import(location.origin + "/console/api.js").then((api) => api.post("repair", {action: "retry", source: "shop", problems: %q, choice: %q}, [%q]))
+			.then(() => false, (e) => e.message.includes(%q))`, problems, seen.Label, seen.Items[0].Revision, want))
 	}
-	post("several are refused", "problems: [1, 2]", "one at a time")
+	post("several are refused", "1,2", "nothing was done")
 	b.press("Retry…")
 	b.look("retry-unknown", "can make it take effect twice")
 	b.press("Retry now") // nothing is selected yet
@@ -171,7 +164,7 @@ func TestProblemsOfASource(t *testing.T) {
 	b.press("Retry now")
 	b.await(`() => /Retried\.|Resolved 0 of 1/.test(document.body.innerText)`)
 	wantSlow("26")
-	post("the same preview is refused", "problems: [1], attempts: 0", "after the preview")
+	post("the same preview is refused", "1", "after the preview")
 }
 
 func TestANodeThatRefusesAKind(t *testing.T) {

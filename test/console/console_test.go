@@ -80,7 +80,7 @@ func TestABadDay(t *testing.T) {
 	b.press("Effects")
 	b.look("effects", "Unknown 3", "Parked 2")
 	b.press("Replay all parked…")
-	b.see("account/carol", "account/dave", "must be settled: 3")
+	b.see("account/carol", "account/dave", "Left out 3 of 5: a call that may have taken effect must be settled")
 	hostile := markup + strings.Repeat("W", 60)
 	n.writ(t, "submit", "--kind", "account", "--id", hostile, "--key", markup, "--command", "writ.account.v1.Deposit",
 		"--json", fmt.Sprintf(`{"amount_minor": 14, "currency": "EUR", "reference": %q}`, markup))

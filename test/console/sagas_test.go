@@ -8,13 +8,16 @@ import (
 	"testing"
 )
 
-func TestSagas(t *testing.T) {
-	t.Parallel()
-	n := startNamed(t, "shop", 1, "--tokens", tokenFile(t))[0]
+// startShop starts a node with the kinds of test/helpers/sagashop, and returns the function that sends it a command.
+func startShop(t *testing.T) (n node, send func(to, key, command, data string)) {
+	t.Helper()
+	n = startNamed(t, "shop", 1, "--tokens", tokenFile(t))[0]
 	vendor := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.Header.Get("Idempotency-Key") {
 		case "charge/lost":
 			http.Error(w, "upstream timed out", http.StatusGatewayTimeout)
+		case "charge/locked":
+			http.Error(w, "the account is locked", http.StatusLocked)
 		case "charge/declined":
 			http.Error(w, markup, http.StatusPaymentRequired)
 		default:
@@ -23,9 +26,14 @@ func TestSagas(t *testing.T) {
 	}))
 	t.Cleanup(vendor.Close)
 	n.writ(t, "sinks", "set", "-f", file(t, fmt.Sprintf(`{"vendor": {"http": {"url": %q, "unknown": "park"}}}`, vendor.URL)))
-	send := func(to, key, command, data string) {
+	return n, func(to, key, command, data string) {
 		n.writ(t, "submit", "--entity", to, "--key", key, "--command", command, "--data", data)
 	}
+}
+
+func TestSagas(t *testing.T) {
+	t.Parallel()
+	n, send := startShop(t)
 	for _, id := range []string{"ann", "bob", "lost", "declined", markup} {
 		send("order/"+id, "place", "Act", `{"to_id": "tea"}`)
 	}

@@ -4,10 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
-
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -38,9 +34,6 @@ func (c *laneAction) change(ctx context.Context, std streams, admin nodev1.Admin
 	if c.action == "replay" {
 		return c.apply(ctx, std, admin, "replay", "parked", adminclient.Change{Action: nodev1.ChangeLaneRequest_REPLAY})
 	}
-	if err := c.destination(ctx, std, admin, &nodev1.PauseDestinationRequest{Destination: &nodev1.PausedDestination{}, Resume: true}); err != nil {
-		return nil, err
-	}
 	return c.apply(ctx, std, admin, "resume", "paused", adminclient.Change{Action: nodev1.ChangeLaneRequest_RESUME})
 }
 
@@ -51,42 +44,23 @@ func (c *lanesSkipCommand) change(ctx context.Context, std streams, admin nodev1
 }
 
 func (c *lanesPauseCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
-	if err := c.destination(ctx, std, admin, &nodev1.PauseDestinationRequest{Destination: &nodev1.PausedDestination{Reason: c.Because}}); err != nil {
-		return nil, err
-	}
 	return c.apply(ctx, std, admin, "pause", "active", adminclient.Change{Action: nodev1.ChangeLaneRequest_PAUSE, Because: c.Because})
 }
 
-// destination pauses or resumes a whole destination, including lanes to it that are created later. It does
-// nothing unless the filter names only a destination. The exception is "resume --all",
-// which needs no filter and resumes all destinations. Call it before changing the existing lanes, so
-// that a lane that appears meanwhile is not missed.
-func (c *laneAction) destination(ctx context.Context, std streams, admin nodev1.AdminServiceClient, req *nodev1.PauseDestinationRequest) error {
-	filter, err := c.resolve(ctx, c.cluster)
-	if err != nil {
+// destination pauses or resumes a whole destination, if the filter names one. It comes before the listing of the
+// lanes, so that it takes effect even if a shard is down.
+func (c *laneAction) destination(ctx context.Context, std streams, admin nodev1.AdminServiceClient, change adminclient.Change, filter *nodev1.LaneFilter) error {
+	plan, err := change.PlanDestination(ctx, admin, filter)
+	if err != nil || len(plan.Items) == 0 {
 		return err
-	}
-	everything := c.All && c.empty() && req.GetResume()
-	if !everything && (filter.GetDestinationKind() == "" || filter.GetSourceKind() != "" || filter.GetReason() != "") {
-		return nil
 	}
 	if !c.Yes {
 		fmt.Fprintf(std.err, "with --yes, this would also %s future lanes to %s\n", c.action, or(oneLine(string(c.Destination)), "all destinations"))
 		return nil
 	}
-	to := req.GetDestination()
-	to.Tenant, to.Kind, to.Id = filter.GetTenant(), filter.GetDestinationKind(), filter.GetDestinationId()
-	res, err := admin.PauseDestination(ctx, req)
-	switch {
-	case status.Code(err) == codes.InvalidArgument: // an unknown kind is reported later, when the lanes are listed
-		return nil
-	case err != nil:
-		return err
-	}
-	for _, paused := range res.GetPaused() {
-		fmt.Fprintf(std.err, "events to %s are paused, including those in future lanes\n", oneLine(strings.TrimSuffix(paused.GetKind()+"/"+paused.GetId(), "/")))
-	}
-	return nil
+	plan.Apply(ctx)
+	printLines(std.err, plan.Warnings)
+	return plan.Items[0].Err
 }
 
 // apply applies an action to the lanes that match the filter flags and have a suitable status. If it fails
@@ -97,48 +71,47 @@ func (c *laneAction) apply(ctx context.Context, std streams, admin nodev1.AdminS
 		return nil, usage("say which lanes: --entity, --kind, --destination, --reason, --tenant, or --all")
 	}
 	filter, err := c.resolve(ctx, c.cluster)
+	if err == nil {
+		err = c.destination(ctx, std, admin, change, filter)
+	}
 	if err != nil {
 		return nil, err
 	}
-	var lanes []adminclient.Lane
-	if err := change.Lanes(ctx, admin, filter, func(l adminclient.Lane) { lanes = append(lanes, l) }); err != nil {
+	plan, err := change.Plan(ctx, admin, filter)
+	if err != nil {
 		return nil, err
 	}
+	lanes := plan.Items
 	if len(lanes) == 0 {
 		fmt.Fprintf(std.err, "no %s lane matches\n", from)
 		c.noteEntityTenant(ctx, string(c.Tenant), string(c.Entity))
 		return nil, nil
 	}
+	var before int // lanes whose first event has already been skipped
+	var skippedEvents uint64
+	for _, l := range lanes {
+		if l.Note != "" && change.SkipsOnly() {
+			before++
+			skippedEvents += l.Lane.Waiting()
+		}
+	}
+	if c.Yes {
+		plan.Apply(ctx)
+	}
 	table := newLaneTable(std.out, false)
 	table.shown = lanesShown
 	failed, inDoubt := 0, false
-	var before int // lanes whose first event has already been skipped
-	var skippedEvents uint64
 	var result jsonLines
 	for _, l := range lanes {
-		table.note = ""
-		if !c.Yes || change.SkipsOnly() {
-			// Check whether the lane's first event has already been skipped. With --yes, ignore an error from
-			// this check, because repeating a skip is harmless.
-			if table.note, err = adminclient.SkippedFirst(ctx, admin, l); err != nil && !c.Yes {
-				return nil, err
+		if l.Err != nil {
+			failed, inDoubt = failed+1, inDoubt || errors.Is(l.Err, adminclient.ErrUnknown)
+			if failed <= lanesShown {
+				fmt.Fprintln(std.err, oneLine(fmt.Sprintf("%s: %v", l.Name, l.Err)))
 			}
+			continue
 		}
-		switch {
-		case table.note != "" && change.SkipsOnly():
-			before++
-			skippedEvents += l.Waiting()
-		case c.Yes:
-			if table.note, err = change.Apply(ctx, admin, &l); err != nil {
-				failed, inDoubt = failed+1, inDoubt || errors.Is(err, adminclient.ErrUnknown)
-				if failed <= lanesShown {
-					fmt.Fprintln(std.err, oneLine(fmt.Sprintf("%s to %s: %v", nameOf(l.Info.GetSource()), nameOf(l.Info.GetDestination()), err)))
-				}
-				continue
-			}
-		}
-		result = append(result, l.Info)
-		if err := table.add(l); err != nil {
+		result, table.note = append(result, l.Lane.Info), l.Note
+		if err := table.add(l.Lane); err != nil {
 			return nil, err
 		}
 	}

@@ -6,10 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
-
-	"google.golang.org/protobuf/proto"
 
 	"writ/actors/apps/saga"
 	"writ/internal/tools/adminclient"
@@ -17,10 +14,6 @@ import (
 	"writ/internal/tools/explain"
 	nodev1 "writ/proto/writ/node/v1"
 )
-
-// sagasChecked is the number of sagas up to which a preview asks whether each would take the change, and the number
-// of errors that are printed.
-const sagasChecked = 10
 
 // sagasChangeCommand applies the action that its subcommand names.
 type sagasChangeCommand struct {
@@ -59,13 +52,14 @@ func (c *sagasChangeCommand) change(ctx context.Context, std streams, admin node
 // selected returns the sagas that the flags select, and for which the action is meant. If the flags name an entity or
 // a key and there is none, it returns the other open ones, so that the node decides and gives its reason.
 func (c *sagaChange) selected(ctx context.Context, admin nodev1.AdminServiceClient, action adminclient.SagaAction) ([]*nodev1.SagaInfo, error) {
-	found, err := c.find(ctx, admin, &nodev1.ListSagasRequest{States: action.States})
+	timeline := c.action == "settle" // its preview describes the call
+	found, err := c.find(ctx, admin, &nodev1.ListSagasRequest{States: action.States, Timeline: timeline})
 	if err == nil && action.Action == nodev1.ChangeSagaRequest_CANCEL {
 		found.Sagas = slices.DeleteFunc(found.GetSagas(), func(s *nodev1.SagaInfo) bool { return s.GetSaga().GetFailure() != nil })
 	}
 	named := c.Entity+c.Key != ""
 	if err == nil && named && len(found.GetSagas()) == 0 {
-		found, err = c.find(ctx, admin, &nodev1.ListSagasRequest{States: saga.OpenStates()})
+		found, err = c.find(ctx, admin, &nodev1.ListSagasRequest{States: saga.OpenStates(), Timeline: timeline})
 	}
 	list := slices.DeleteFunc(found.GetSagas(), func(s *nodev1.SagaInfo) bool { return !saga.IsOpen(s.GetSaga()) })
 	if err == nil && named && len(list) == 0 {
@@ -101,28 +95,30 @@ func sagasInFile(std streams, path string, list []*nodev1.SagaInfo) ([]*nodev1.S
 // apply sends a change for each saga, or previews it. It prints the sagas that take it. One that fails does not stop
 // the others.
 func (c *sagaChange) apply(ctx context.Context, std streams, admin nodev1.AdminServiceClient, action adminclient.SagaAction, change *nodev1.ChangeSagaRequest, list []*nodev1.SagaInfo) (any, error) {
-	errs := make([]error, len(list))
-	change.DryRun = !c.Yes
-	if c.Yes || len(list) <= sagasChecked {
-		// A cancellation may meet a saga that has moved on, unless its position has selected it.
-		errs = changeSagas(ctx, admin, change, list, change.GetAction() != nodev1.ChangeSagaRequest_CANCEL || c.Step+c.State != "")
+	// A cancellation may meet a saga that has moved on, unless its position has selected it.
+	plan := adminclient.PlanSagas(admin, c.action, change, list, change.GetAction() != nodev1.ChangeSagaRequest_CANCEL || c.Step+c.State != "")
+	if c.Yes {
+		plan.Apply(ctx)
+	} else {
+		plan.Check(ctx)
 	}
 	var taken []*nodev1.SagaInfo
 	var result jsonLines
 	var failed []error
-	for i, err := range errs {
-		switch {
-		case err == nil:
-			taken = append(taken, list[i])
-			result = append(result, explain.SagaOf(list[i]))
+	var parents []string
+	for _, item := range plan.Items {
+		switch err := fmt.Errorf("%s: %w", oneLine(item.Name), item.Err); {
+		case item.Err == nil:
+			taken, parents = append(taken, item.Saga), append(parents, item.Note)
+			result = append(result, explain.SagaOf(item.Saga))
 		case errors.Is(err, adminclient.ErrUnknown): // it must decide the exit status
 			failed = slices.Insert(failed, 0, err)
 		default:
 			failed = append(failed, err)
 		}
 	}
-	if more := len(failed) - sagasChecked; more > 0 {
-		failed = append(failed[:sagasChecked], fmt.Errorf("%d more have failed", more))
+	if more := len(failed) - adminclient.SagasChecked; more > 0 {
+		failed = append(failed[:adminclient.SagasChecked], fmt.Errorf("%d more have failed", more))
 	}
 	err := errors.Join(append(failed, printSagas(std.out, taken, false))...)
 	switch {
@@ -132,42 +128,10 @@ func (c *sagaChange) apply(ctx context.Context, std streams, admin nodev1.AdminS
 	case c.Yes:
 		fmt.Fprintln(std.err, action.Done, count(len(taken), "saga"))
 	default:
-		err = errors.Join(err, printParents(ctx, std.err, admin, action, taken))
-		fmt.Fprintln(std.err, action.Follows)
+		printLines(std.err, append(parents, action.Follows))
 		return result, cmp.Or(err, unconfirmed("nothing was changed: add --yes to change %s", count(len(taken), "saga")))
 	}
 	return result, err
-}
-
-// printParents says how the parents of the listed children stand, if the action depends on that.
-func printParents(ctx context.Context, out io.Writer, admin nodev1.AdminServiceClient, action adminclient.SagaAction, list []*nodev1.SagaInfo) error {
-	for _, s := range list {
-		note, err := adminclient.ParentNote(ctx, admin, action, s)
-		if err != nil {
-			return err
-		}
-		if note != "" {
-			fmt.Fprintln(out, oneLine(note))
-		}
-	}
-	return nil
-}
-
-// changeSagas returns the result of a change for each saga. With asListed, a saga that has changed since refuses it.
-func changeSagas(ctx context.Context, admin nodev1.AdminServiceClient, change *nodev1.ChangeSagaRequest, list []*nodev1.SagaInfo, asListed bool) []error {
-	errs := make([]error, len(list))
-	_ = eachCall(io.Discard, len(list), func(i int) (string, error) { // the errors are in errs
-		req := proto.CloneOf(change)
-		req.Entity, req.Saga = list[i].GetEntity(), list[i].GetSaga().GetId()
-		if asListed {
-			req.Revision = list[i].GetRevision()
-		}
-		if _, err := admin.ChangeSaga(ctx, req); err != nil {
-			errs[i] = fmt.Errorf("%s: %w", oneLine(nameOf(req.GetEntity())), err)
-		}
-		return "", nil
-	})
-	return errs
 }
 
 type sagasSettleCommand struct {
@@ -198,16 +162,8 @@ func (c *sagasSettleCommand) change(ctx context.Context, std streams, admin node
 	if len(list) > 1 {
 		return nil, usage(`%d sagas match, and each needs its own verdict: add --saga ID from "writ sagas list"`, len(list))
 	}
-	if c.Failed && len(list) == 1 {
-		found, err := c.find(ctx, admin, &nodev1.ListSagasRequest{States: saga.OpenStates(), Timeline: true})
-		if err != nil {
-			return nil, err
-		}
-		for _, s := range found.GetSagas() {
-			if s.GetSaga().GetId() == list[0].GetSaga().GetId() && len(s.GetSaga().GetSteps()) > 0 {
-				action = c.describeFailed(action, s)
-			}
-		}
+	if c.Failed && len(list) == 1 && len(list[0].GetSaga().GetSteps()) > 0 {
+		action = c.describeFailed(action, list[0])
 	}
 	return c.apply(ctx, std, admin, action, change, list)
 }

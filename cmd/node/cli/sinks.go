@@ -2,14 +2,11 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
 	"strings"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"writ/base/syncutil"
 	"writ/connectors"
@@ -71,25 +68,4 @@ func isNamed(call *sinkv1.Call, typed string) bool {
 	return typed != "" && slices.ContainsFunc([]string{call.GetEventId(), call.GetIdempotencyKey()}, func(id string) bool {
 		return id == typed || strings.EqualFold(id, typed) && len(id) == 36 && strings.Count(id, "-") == 4
 	})
-}
-
-// eachCall runs do for n calls concurrently, and prints the lines that it returns in order. A call that fails does
-// not stop the others.
-func eachCall(out io.Writer, n int, do func(i int) (line string, err error)) error {
-	lines, errs := make([]string, n), make([]error, n)
-	var group errgroup.Group
-	group.SetLimit(adminclient.CallsAtOnce)
-	for i := range n {
-		group.Go(func() error {
-			lines[i], errs[i] = do(i)
-			return nil
-		})
-	}
-	_ = group.Wait() // the errors are in errs
-	for _, line := range lines {
-		if line != "" {
-			fmt.Fprintln(out, oneLine(line))
-		}
-	}
-	return errors.Join(errs...)
 }

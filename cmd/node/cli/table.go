@@ -30,6 +30,15 @@ func row(table io.Writer, cells ...any) error {
 
 func oneLine(text string) string { return textutil.OneLine(text) }
 
+// printLines prints each text that is not empty on a line of its own.
+func printLines(out io.Writer, texts []string) {
+	for _, text := range texts {
+		if text != "" {
+			fmt.Fprintln(out, oneLine(text))
+		}
+	}
+}
+
 func shellWord(text string) string { return adminclient.ShellWord(text) }
 
 func nameOf(r *recordv1.Ref) string { return adminclient.NameOf(r) }

@@ -1,14 +1,19 @@
 package node_test
 
 import (
+	"context"
 	"io"
 	"net/http"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"google.golang.org/grpc/metadata"
+
 	"writ/cmd/node/node"
+	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/hashed"
 	"writ/test/helpers/virtual"
 )
@@ -20,7 +25,12 @@ func testWhoGetsToTheConsole(t *testing.T) {
 	tokens := filepath.Join(t.TempDir(), "tokens")
 	noError(t, os.WriteFile(tokens, hashed.Tokens(`{"operator": {"tenant": "default", "admin": true}, "viewer": {"tenant": "default", "may": ["view"]}, "client": "default"}`), 0o600))
 	open := newCluster(t, 1, func(cfg *node.Config) { cfg.Web.API = "127.0.0.1:0" }).nodes["n1"]
-	guarded := newCluster(t, 1, func(cfg *node.Config) { cfg.Tokens, cfg.GossipKey = tokens, "MDEyMzQ1Njc4OWFiY2RlZg==" }).nodes["n1"].Addresses().HTTP
+	c := newCluster(t, 1, func(cfg *node.Config) { cfg.Tokens, cfg.GossipKey = tokens, "MDEyMzQ1Njc4OWFiY2RlZg==" })
+	conn, err := virtual.DialGRPC(c.nodes["n1"].Addresses().GRPC)
+	noError(t, err)
+	t.Cleanup(func() { _ = conn.Close() })
+	guarded, admin := c.nodes["n1"].Addresses().HTTP, nodev1.NewAdminServiceClient(conn)
+	resume := url.Values{"action": {"resume"}, "to": {"account"}, "revision": {"[All events to account resume. They were paused with this reason: a move]"}}
 	api, _ := open.WebAddresses()
 	for name, tt := range map[string]struct {
 		addr, call, token, header string
@@ -43,9 +53,14 @@ func testWhoGetsToTheConsole(t *testing.T) {
 		"another site orders":   {guarded, "POST api/repair", "operator", "Origin: http://other.example", 403, "origin"},
 		"an order by a link":    {guarded, "GET api/repair", "operator", "", 404, ""},
 	} {
+		eventually(t, func(ctx context.Context) (*nodev1.PauseDestinationResponse, error) {
+			ctx = metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer operator")
+			return admin.PauseDestination(ctx, &nodev1.PauseDestinationRequest{Destination: &nodev1.PausedDestination{Kind: "account", Reason: "a move"}})
+		})
 		method, path, _ := strings.Cut(tt.call, " ")
-		req, err := http.NewRequestWithContext(t.Context(), method, "http://"+tt.addr+"/console/"+path, strings.NewReader(`{"action": "resume", "destination": {"kind": "account"}}`))
+		req, err := http.NewRequestWithContext(t.Context(), method, "http://"+tt.addr+"/console/"+path, strings.NewReader(resume.Encode()))
 		noError(t, err)
+		req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 		req.Header.Set("Writ-Console", "1")
 		if tt.token != "" {
 			req.Header.Set("Authorization", "Bearer "+tt.token)

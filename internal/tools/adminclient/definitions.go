@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	"writ/internal/api/auth"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -110,4 +111,17 @@ func DefinitionState(info *nodev1.DefinitionInfo, lanes Survey) string {
 		words = append(words, "not all lanes were read")
 	}
 	return cmp.Or(strings.Join(words, ", "), "ready")
+}
+
+// PlanResume plans to resume a sink or a source. Check and Apply put the node's answer into the item.
+func PlanResume(admin nodev1.AdminServiceClient, class nodev1.Definition_Class, name string) *Plan {
+	item := &Item{Name: name, Revision: name, command: "writ " + strings.ToLower(class.String()) + "s resume " + name}
+	item.send = func(ctx context.Context, dryRun bool) (err error) {
+		item.Definition, err = admin.ChangeDefinitions(ctx, &nodev1.ChangeDefinitionsRequest{Class: class, Resume: []string{name}, DryRun: dryRun})
+		return err
+	}
+	return &Plan{
+		Items: []*Item{item}, Follows: "It continues with the work that has been waiting.", Command: item.command,
+		Permissions: []auth.Permission{auth.ManageDefinitions, auth.Pause}, DryRuns: true,
+	}
 }

@@ -33,7 +33,7 @@ func DropEvents(ctx context.Context, admin nodev1.AdminServiceClient, tenant str
 	err = EachLane(ctx, admin, &nodev1.ListLanesRequest{Filter: &nodev1.LaneFilter{Tenant: tenant}}, func(l Lane) error {
 		if kind := l.Info.GetDestination().GetKind(); held[kind] == nil && l.Waiting() > 0 {
 			held[kind] = &nodev1.PausedDestination{Tenant: tenant, Kind: kind, Reason: dropReason}
-			if err := hold(ctx, admin, held[kind], false); err != nil {
+			if _, err := hold(ctx, admin, held[kind], false); err != nil {
 				return err
 			}
 			syncutil.Sleep(ctx, holdDelay)
@@ -52,17 +52,19 @@ func DropEvents(ctx context.Context, admin nodev1.AdminServiceClient, tenant str
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), dropTimeout)
 	defer cancel()
 	for _, to := range held {
-		err = cmp.Or(err, hold(ctx, admin, to, true))
+		_, failure := hold(ctx, admin, to, true)
+		err = cmp.Or(err, failure)
 	}
 	return dropped.Load(), err
 }
 
-func hold(ctx context.Context, admin nodev1.AdminServiceClient, to *nodev1.PausedDestination, resume bool) error {
-	_, err := admin.PauseDestination(ctx, &nodev1.PauseDestinationRequest{Destination: to, Resume: resume})
+// hold pauses or resumes a destination, and returns all that are paused then.
+func hold(ctx context.Context, admin nodev1.AdminServiceClient, to *nodev1.PausedDestination, resume bool) ([]*nodev1.PausedDestination, error) {
+	res, err := admin.PauseDestination(ctx, &nodev1.PauseDestinationRequest{Destination: to, Resume: resume})
 	if status.Code(err) == codes.InvalidArgument { // the kind is not defined, so nothing reaches it
-		return nil
+		return nil, nil
 	}
-	return err
+	return res.GetPaused(), err
 }
 
 // dropFirst skips a lane's first event, and waits until it has left the lane.

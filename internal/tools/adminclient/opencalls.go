@@ -17,9 +17,6 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// CallsAtOnce is the number of a sink's calls that a tool reads or changes concurrently.
-const CallsAtOnce = 32
-
 // OpenCall is the first waiting event of a lane to a sink, unless that lane is parked at an unknown call.
 type OpenCall struct {
 	// Call is the ledger's entry. For an event that has none, it holds only the event's names and deadline.
@@ -46,7 +43,7 @@ func OpenCalls(ctx context.Context, admin nodev1.AdminServiceClient, filter *nod
 		return nil, err
 	}
 	reading, ctx := errgroup.WithContext(ctx)
-	reading.SetLimit(CallsAtOnce)
+	reading.SetLimit(callsAtOnce)
 	for _, c := range calls {
 		reading.Go(func() error { return c.read(ctx, admin, cluster.GetMeta()) })
 	}

@@ -35,6 +35,8 @@ const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src
 // The token is in a header too, because a cookie would also be sent to every other port of the host.
 const ownHeader = "Writ-Console"
 
+const maxRequestBytes = 1 << 20
+
 // Config holds what the console needs.
 type Config struct {
 	// Conn is a connection to this node's own gRPC server.
@@ -67,17 +69,18 @@ func New(cfg Config) http.Handler {
 		})
 	}
 	mux.Handle("GET /console/", http.StripPrefix("/console/", http.FileServerFS(files)))
-	for name, view := range map[string]func(context.Context, url.Values) (any, error){
+	for name, view := range map[string]call{
 		"caller": c.caller, "overview": c.overview, "activity": c.activity, "shards": c.shards, "orders": c.orders,
 		"entities": c.entities, "entity": c.entity, "query": c.query, "explain": c.explain, "projections": c.projections,
 		"lanes": c.lanes, "lane": c.lane, "preview": c.preview,
 		"commands": c.commands, "journal": c.journal, "timers": c.timers, "sources": c.sources, "source": c.source, "storage": c.storage, "tenants": c.tenants,
 		"jobs": c.jobs, "job": c.job, "apps": c.apps, "sagas": c.sagas, "saga": c.saga, "application": c.application, "failures": c.failures,
 	} {
-		mux.Handle("GET /console/api/"+name, call(func(ctx context.Context, r *http.Request) (any, error) { return view(ctx, r.URL.Query()) }))
+		mux.Handle("GET /console/api/"+name, view)
 	}
-	mux.Handle("POST /console/api/repair", http.MaxBytesHandler(call(c.repair), maxRequestBytes))
-	guarded := http.NewCrossOriginProtection().Handler(mux)
+	mux.Handle("POST /console/api/preview", call(c.preview)) // a receiver's reply does not belong in a URL
+	mux.Handle("POST /console/api/repair", call(c.repair))
+	guarded := http.NewCrossOriginProtection().Handler(http.MaxBytesHandler(mux, maxRequestBytes))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
 		h.Set("Content-Security-Policy", policy)
@@ -89,8 +92,9 @@ func New(cfg Config) http.Handler {
 	})
 }
 
-// call is an HTTP handler that responds with JSON. Its context carries the caller's token.
-type call func(context.Context, *http.Request) (any, error)
+// call is an HTTP handler that responds with JSON. It gets the caller's token in its context, and the request's
+// parameters.
+type call func(context.Context, url.Values) (any, error)
 
 func (c call) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	answer, err := c.run(r)
@@ -106,7 +110,10 @@ func (c call) run(r *http.Request) (any, error) {
 	if r.Header.Get(ownHeader) == "" {
 		return nil, status.Error(codes.PermissionDenied, "only the console's own page may call this endpoint: programs should use gRPC or /v1/")
 	}
-	return c(metadata.NewOutgoingContext(r.Context(), metadata.MD{"authorization": r.Header.Values("Authorization"), rpc.FromHeader: {r.RemoteAddr}}), r)
+	if err := r.ParseForm(); err != nil {
+		return nil, invalid("the request cannot be read: %v", err)
+	}
+	return c(metadata.NewOutgoingContext(r.Context(), metadata.MD{"authorization": r.Header.Values("Authorization"), rpc.FromHeader: {r.RemoteAddr}}), r.Form)
 }
 
 func statusOf(err error) int {

@@ -39,19 +39,16 @@ func laneJSON(l adminclient.Lane) object {
 	}
 }
 
-// actionsFor returns the repair actions that apply to a lane, the most common first. It omits "replay" if the
-// lane is parked on a sink call whose outcome is unknown, because the lane would only park again.
+func changeOf(action string) adminclient.Change {
+	return adminclient.Change{GoOn: true, Action: nodev1.ChangeLaneRequest_Verb(nodev1.ChangeLaneRequest_Verb_value[strings.ToUpper(action)])}
+}
+
+// actionsFor returns the repair actions that apply to a lane, the most common first.
 func actionsFor(l adminclient.Lane) []string {
-	actions := []string{}
 	if l.State() == adminclient.Unknown {
-		actions = append(actions, "settle")
+		return []string{"settle"}
 	}
-	for _, action := range []string{"replay", "resume", "skip"} {
-		if changeOf(action).Fits(l) && (action != "replay" || l.State() != adminclient.Unknown) {
-			actions = append(actions, action)
-		}
-	}
-	return actions
+	return slices.DeleteFunc([]string{"replay", "resume", "skip"}, func(action string) bool { return !changeOf(action).Fits(l) })
 }
 
 func (c *console) lanes(ctx context.Context, q url.Values) (any, error) {
@@ -128,4 +125,44 @@ func (c *console) lane(ctx context.Context, q url.Values) (any, error) {
 		return p != nil && (cmp.Or(p.Tenant, to.GetTenant()) != to.GetTenant() || cmp.Or(p.Sink, p.Destination) != to.GetKind() && p.Destination != adminclient.NameOf(to))
 	})
 	return object{"lane": laneJSON(l.Lane), "counts": message{l.Info.GetLane()}, "rows": l.rows, "call": message{l.call}, "ledger": message{&sinkv1.Ledger{Ended: l.ended}}, "pauses": pauses}, err
+}
+
+func (c *console) planLanes(ctx context.Context, q url.Values, action string) (*preview, error) {
+	filter, err := filterOf(q)
+	if err != nil {
+		return nil, err
+	}
+	plan, err := changeOf(action).Plan(ctx, c.admin, filter)
+	if err != nil {
+		return nil, err
+	}
+	whole, err := changeOf(action).PlanDestination(ctx, c.admin, filter)
+	if len(whole.Warnings) > 0 { // otherwise no destination is paused
+		plan.Items, plan.Warnings = append(plan.Items, whole.Items...), whole.Warnings
+	}
+	return &preview{Title: map[string]string{"replay": "Replay parked lanes", "resume": "Resume paused lanes"}[action], Choices: []choice{{Plan: plan}}}, err
+}
+
+// planEvent plans the actions "skip" and "settle". Both concern one event and cannot be undone, so the preview shows it.
+func (c *console) planEvent(ctx context.Context, q url.Values, action string) (*preview, error) {
+	l, err := c.show(ctx, q, 1)
+	p := &preview{Title: "Settle this call", Rows: l.rows, Call: &message{l.call}}
+	offer := func(v adminclient.Verdict, label string) {
+		plan := adminclient.PlanSettle(c.admin, adminclient.UnknownCall{Call: l.call, Lane: l.Lane, Verdict: v})
+		p.Choices = append(p.Choices, choice{Plan: plan, Label: label, TakesReply: v.Outcome == sinkv1.Call_TAKEN})
+	}
+	switch {
+	case action == "skip":
+		p.Title = "Skip this event"
+		p.Choices = []choice{{Plan: changeOf(action).PlanListed(ctx, c.admin, adminclient.Only(l.Info.GetSource(), l.Info.GetDestination()), l.Lane)}}
+	case l.State() != adminclient.Unknown:
+	case l.call == nil:
+		p.Notes = []string{`The sink's record of this call cannot be read. Try again, or see what "writ sinks settle" says.`}
+	default:
+		p.Notes = []string{"Writ cannot know whether this call took effect. Look up its ID at the receiver before you choose: a wrong choice makes it happen twice or not at all."}
+		offer(adminclient.Verdict{Outcome: sinkv1.Call_TAKEN, Reply: []byte(q.Get("reply"))}, "It happened")
+		offer(adminclient.Verdict{Outcome: sinkv1.Call_OPEN}, "It did not happen: call again")
+		offer(adminclient.Verdict{Outcome: sinkv1.Call_REFUSED}, "It did not happen: give it up")
+	}
+	return p, err
 }

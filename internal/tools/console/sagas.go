@@ -11,7 +11,6 @@ import (
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/explain"
 	nodev1 "writ/proto/writ/node/v1"
-	recordv1 "writ/proto/writ/record/v1"
 )
 
 const sagasShown = 100
@@ -75,53 +74,15 @@ func (c *console) saga(ctx context.Context, q url.Values) (any, error) {
 	return explain.Timeline(ctx, c.admin, info), nil
 }
 
-// seenSaga is a saga as a preview has shown it.
-type seenSaga struct {
-	Entity   *recordv1.Ref `json:"entity"`
-	ID       string        `json:"id"`
-	Revision uint64        `json:"revision,string"`
-}
-
-// sagaAction returns an action that the console offers, and the words on its button.
-func sagaAction(name string) (action adminclient.SagaAction, label string, err error) {
-	label = map[string]string{"cancel": "Cancel the saga", "retry": "Retry the saga", "skip": "Skip the undo", "continue": "Continue the saga", "undo": "Undo the saga"}[name]
-	if label == "" {
-		err = invalid("the action on a saga must be cancel, retry, skip, continue or undo")
-	}
-	return adminclient.SagaActions()[name], label, err
-}
-
-func (c *console) previewSaga(ctx context.Context, q url.Values, name string) (*preview, error) {
-	action, label, err := sagaAction(name)
-	if err != nil {
-		return nil, err
+func (c *console) planSaga(ctx context.Context, q url.Values, action string) (*preview, error) {
+	title := map[string]string{"cancel": "Cancel the saga", "retry": "Retry the saga", "skip": "Skip the undo", "continue": "Continue the saga", "undo": "Undo the saga"}[action]
+	if title == "" {
+		return nil, invalid("the action on a saga must be cancel, retry, skip, continue or undo")
 	}
 	info, err := c.findSaga(ctx, q)
-	if err != nil {
-		return nil, err
-	}
-	s, p := explain.SagaOf(info), &preview{Title: label, Confirm: label, Permission: "lanes"}
-	p.note("The saga %s of %s is %s at step %s.", s.Command, s.Entity, s.State, s.Step)
-	parent, err := adminclient.ParentNote(ctx, c.admin, action, info)
-	if err != nil {
-		return nil, err
-	}
-	if parent != "" {
-		p.note("%s", parent)
-	}
-	if slices.Contains(action.States, s.State) {
-		p.Choices = []choice{{
-			Follows: action.Follows, Command: fmt.Sprintf("writ sagas %s %s --yes", name, s.Flags()),
-			Order: operation{Action: name, Saga: &seenSaga{info.GetEntity(), s.ID, s.Revision}},
-		}}
-	}
-	return p, nil
-}
-
-func (c *console) changeSaga(ctx context.Context, o operation) error {
-	action, _, err := sagaAction(o.Action)
-	if err == nil {
-		_, err = c.admin.ChangeSaga(ctx, &nodev1.ChangeSagaRequest{Entity: o.Saga.Entity, Saga: o.Saga.ID, Revision: o.Saga.Revision, Action: action.Action})
-	}
-	return err
+	s, change := explain.SagaOf(info), &nodev1.ChangeSagaRequest{Action: adminclient.SagaActions()[action].Action}
+	return &preview{
+		Title: title, Notes: []string{fmt.Sprintf("The saga %s of %s is %s at step %s.", s.Command, s.Entity, s.State, s.Step)},
+		Choices: []choice{{Plan: adminclient.PlanSagas(c.admin, action, change, []*nodev1.SagaInfo{info}, true)}},
+	}, err
 }

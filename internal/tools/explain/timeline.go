@@ -128,11 +128,6 @@ func SagaOf(info *nodev1.SagaInfo) *Saga {
 	return v
 }
 
-// Flags returns the command-line flags that select the saga.
-func (s *Saga) Flags() string {
-	return adminclient.Flag("--tenant", s.Tenant) + " " + adminclient.Flag("--entity", s.Entity) + " " + adminclient.Flag("--saga", s.ID)
-}
-
 // Timeline describes a saga that was listed with its timeline, and finds out what its open calls wait for.
 func Timeline(ctx context.Context, admin nodev1.AdminServiceClient, info *nodev1.SagaInfo) *Saga {
 	v, s, x := SagaOf(info), info.GetSaga(), &explainer{admin: admin}
@@ -249,7 +244,9 @@ func (x *explainer) whyOpen(ctx context.Context, info *nodev1.SagaInfo, c *recor
 
 // advice says what an operator must do. The argument names the sink that has an unknown call of the saga, if any.
 func (s *Saga) advice(unknownSink string) string {
-	run := func(action string) string { return fmt.Sprintf(`"writ sagas %s %s"`, action, s.Flags()) }
+	run := func(action string) string {
+		return fmt.Sprintf(`"writ sagas %s %s"`, action, adminclient.SagaFlags(s.Tenant, s.Entity, s.ID))
+	}
 	switch {
 	case s.parent != nil && !s.parent.Knows && s.parent.State != saga.Held:
 		return fmt.Sprintf(`No open parent knows it: %v. If the parent may still request it, settle that request first. Otherwise complete it with %s, or run "writ sagas undo" with the same flags.`, s.parent, run("continue"))

@@ -1,6 +1,6 @@
 // Command consolenode is the node that test/console runs. It adds a kind with a journal, timers and a
-// deferred reply to the built-in ones. With the argument "worker", it is the worker of an app. A cluster named
-// "shop" has the kinds of test/helpers/sagashop instead.
+// deferred reply to the built-in ones. With the argument "worker", it is the worker of an app, and with "orders"
+// that of the order example. A cluster named "shop" has the kinds of test/helpers/sagashop instead.
 package main
 
 import (
@@ -14,6 +14,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/worker"
 	"writ/cmd/node/cli"
+	"writ/examples/sagas/order"
 	accountv1 "writ/proto/writ/account/v1"
 	"writ/test/helpers/sagashop"
 )
@@ -52,6 +53,8 @@ func main() {
 	switch {
 	case len(os.Args) > 1 && os.Args[1] == "worker":
 		worker.Main(worker.App{Name: "jars", Kinds: []entity.Definer{idle[*accountv1.Balance]("jar")}})
+	case len(os.Args) > 1 && os.Args[1] == "orders":
+		worker.Main(worker.App{Name: "orders.v1", Kinds: order.Kinds(), Functions: order.Functions(order.VendorAt(os.Getenv("VENDOR_URL")))})
 	case os.Getenv("CONSOLENODE_MISREAD") != "": // a release that has changed the type of a state
 		cli.Main(append(account.Kinds(), idle[*accountv1.Posted]("diary"))...)
 	case slices.Contains(os.Args, "shop"): // the name of the cluster

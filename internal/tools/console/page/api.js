@@ -35,4 +35,5 @@ async function request(path, options) {
 }
 
 export const get = (name, params = {}) => request(name + query(params));
-export const post = (name, body) => request(name, {method: "POST", body: JSON.stringify(body)});
+export const post = (name, params, revisions = []) =>
+  request(name, {method: "POST", body: new URLSearchParams(query(params) + revisions.map((text) => "&revision=" + encodeURIComponent(text)).join(""))});

@@ -94,7 +94,7 @@ function frame(current, view, params) {
     view.ofTenant && (may("view") || who.tenants.length > 0) && switcher(current, params.tenant),
     form("find", ({text}) => find(text, params.tenant ?? who.tenant),
       h("input", {name: "text", type: "search", placeholder: "Find an id or kind/id", ariaLabel: "Find", ariaKeyShortcuts: "/", autocapitalize: "off"})),
-    h("div.who", !who.open && h("span", who.name), !mayRepair("lanes") && !mayRepair("definitions") && badge("read-only"),
+    h("div.who", !who.open && h("span", who.name), !["lanes", "definitions", "pause"].some(mayRepair) && badge("read-only"),
       !who.open && !proxied && h("button", {onclick: () => signIn()}, "Sign out"))));
 }
 

@@ -1,6 +1,6 @@
-// The dialog for all repairs. The node builds the preview, and gets back the chosen operation.
-import {caller, get, mayRepair, post, query} from "./api.js";
-import {badge, capital, count, facts, failure, fill, form, h, note, notify, refresh, table, when} from "./parts.js";
+// The dialog for all repairs. The node makes the plans, and gets back the choice and the revisions that were shown.
+import {caller, mayRepair, post, query} from "./api.js";
+import {badge, capital, count, facts, failure, field, fill, form, h, note, notify, refresh, table, when} from "./parts.js";
 
 const dialog = document.querySelector("dialog");
 const done = {replay: "Replayed", skip: "Skipped", settle: "Settled", resume: "Resumed", retry: "Retried", cancel: "Cancelled", continue: "Continued", undo: "Began to undo"};
@@ -25,7 +25,7 @@ export const problemCells = (p) => [
 ];
 
 export const repairButton = (action, params, text = capital(action)) =>
-  h("button", {value: action + query(params), onclick: () => ask(action, params)}, text + "…");
+  h("button", {value: action + query(params), onclick: () => ask({...params, action})}, text + "…");
 
 const closer = (text) => h("button", {type: "button", onclick: () => dialog.close()}, text);
 
@@ -34,48 +34,62 @@ function tell(box, title, ...content) {
   fill(box, h("h2", {id: "question", tabIndex: -1}, title), content).firstChild.focus();
 }
 
-async function ask(action, params) {
+async function ask(params) {
   const box = h("div"); // its own, so that a late answer cannot fill a later dialog
   fill(dialog, box).showModal();
   tell(box, "Preparing a preview…", closer("Cancel"));
   try {
-    const p = await get("preview", {...params, action});
+    const p = await post("preview", params);
     tell(box, p.title, h("p.quiet", "This is a preview. Nothing has been changed."),
       table(["From", "To", "Tenant", "State", "Events", ...p.rows ? [] : ["Why"]],
         p.lanes?.map((l) => [l.from, l.to, l.tenant, badge(l.state), l.waiting, ...p.rows ? [] : [l.reason]])),
       table(["Problem", "Record", "Outcome", "Why"], p.problems?.map(problemCells)),
-      p.rows?.map((row) => eventCard(row)), p.call && callFacts(p.call), p.notes?.map((text) => note(text)),
-      p.choices ? choices(box, action, p) : [note(`There is nothing to ${action} now.`), closer("Close")]);
+      p.rows?.map((row) => eventCard(row)), p.call && callFacts(p.call),
+      [p.notes, p.choices?.map((c) => [c.warnings, c.items.map((item) => item.note)])].flat(Infinity).map((text) => text && note(text)),
+      p.choices?.length ? choices(box, params, p) : [note(`There is nothing to ${params.action} now.`), closer("Close")]);
   } catch (error) {
     tell(box, "No preview", failure(error.message), closer("Close"));
   }
 }
 
-function choices(box, action, p) {
-  const allowed = mayRepair(p.permission);
-  return form("choices", ({choice = 0}) => order(box, action, p.choices[choice].order),
-    p.choices.map((c, i) => c.label
-      ? h("label.check.card", h("input", {type: "radio", name: "choice", value: i, required: true}), h("div", h("strong", c.label), h("p.quiet", c.follows)))
-      : h("p", c.follows)),
-    !allowed && note("The console is read-only: ", caller.who.open ? "this node has no tokens. Use the command line, or start it with --tokens." : `your token lacks the permission "${p.permission}".`),
-    h("details", {open: !allowed}, h("summary", "Equivalent command"), h("pre", p.choices.map((c) => c.command).join("\n"))),
+function choices(box, params, p) {
+  const {action} = params, {permissions} = p.choices[0], allowed = permissions.some(mayRepair), commands = h("pre"), refusal = h("div");
+  const show = (list) => {
+    fill(commands, list.map((c) => c.command).join("\n"));
+    fill(refusal, list.map((c) => c.refusal && note(capital(c.refusal), "."))); // of a choice that takes a reply
+    return list;
+  };
+  const review = (reply) => post("preview", {...params, reply}).then((fresh) => show(fresh.choices ?? []), (error) => show([{refusal: error.message}]));
+  async function confirm({choice = "", reply}) {
+    const chosen = p.choices.find((c) => c.label === choice);
+    if (chosen.takes_reply && (await review(reply)).some((c) => c.refusal)) refusal.previousSibling.control.focus();
+    else if (box.isConnected && dialog.open) order(box, {...params, choice, reply}, p, chosen.items);
+  }
+  show(p.choices);
+  return form("choices", confirm,
+    p.choices.map((c) => [
+      c.label ? h("label.check.card", h("input", {type: "radio", name: "choice", value: c.label, required: true}), h("div", h("strong", c.label), h("p.quiet", c.follows))) : h("p", c.follows),
+      c.takes_reply && [field("If it happened: the receiver's reply, as JSON", "reply", {}, {onchange: (event) => review(event.target.value.trim())}), refusal],
+    ]),
+    !allowed && note("The console is read-only: ", caller.who.open ? "this node has no tokens. Use the command line, or start it with --tokens." : `your token lacks the permission "${permissions[0]}".`),
+    h("details", {open: !allowed}, h("summary", "Equivalent command"), commands),
     h("div.actions", closer(action === "cancel" ? "Close" : "Cancel"),
-      h(action === "skip" ? "button.primary.bad" : "button.primary", {disabled: !allowed}, p.confirm ?? (action === "skip" ? "Skip permanently" : capital(action) + " now"))));
+      h(action === "skip" ? "button.primary.bad" : "button.primary", {disabled: !allowed}, params.saga ? p.title : action === "skip" ? "Skip permanently" : capital(action) + " now")));
 }
 
-async function order(box, action, what) {
+async function order(box, params, p, items) {
   tell(box, "Waiting for the cluster…");
   const fail = (title, ...content) => {
     if (!fill(dialog, box).open) dialog.showModal();
     tell(box, title, content, closer("Close"));
   };
   try {
-    const result = await post("repair", what), noun = what.problems ? "record" : "lane";
+    const result = await post("repair", params, items.map((item) => item.revision)), noun = p.problems ? "record" : "lane", shown = (p.problems ?? p.lanes)?.length;
     if (result.failed.length) {
-      fail(`${what.problems ? "Resolved" : done[action]} ${result.done} of ${count(result.done + result.failed.length, noun)}`, result.failed.map((text) => failure(text)));
+      fail(`${p.problems ? "Resolved" : done[params.action]} ${result.done} of ${count(items.length, noun)}`, result.failed.map((text) => failure(text)));
     } else {
       if (box.isConnected) dialog.close();
-      notify(`${done[action]}${result.done > 1 ? " " + count(result.done, noun) : ""}. This page will show the result.`);
+      notify(`${done[params.action]}${shown > 1 ? " " + count(shown, noun) : ""}. This page will show the result.`);
     }
   } catch (error) {
     fail(error.status < 500 ? "The operation was refused" : "The outcome of the operation is unknown", failure(error.message));

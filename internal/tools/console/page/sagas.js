@@ -18,7 +18,7 @@ function between(from, to) {
 }
 
 function call(s, c, role) {
-  const idle = c.state === "planned" || c.state === "unneeded";
+  const idle = c.state === "planned" || c.state === "unneeded", lane = {tenant: s.tenant, from: s.entity, to: c.to};
   return h("div.call" + (idle ? ".quiet" : ""),
     h("div.line",
       h("p", h("small", role), c.to ? [h("strong", shortType(c.type)), c.sink ? " to sink " : " to ", entityLink(s.tenant, c.to)] : ["Handler ", h("strong", c.handler)]),
@@ -26,7 +26,7 @@ function call(s, c, role) {
     !idle && facts({
       "Sent": c.sent_at && [when(c.sent_at), `, as call ${c.call}`], "Key": c.key, "Message": json(c.request), "Reply": json(c.reply), "Reason": c.refusal,
       "Next attempt": when(c.retry_at), "Settled": c.settled && "By an operator",
-      "Waiting": c.waits && [h("p", c.waits), c.lane && h("a.button", {href: href("lane", {tenant: s.tenant, from: s.entity, to: c.to})}, "Open lane")],
+      "Waiting": c.waits && [h("p", c.waits), c.lane === "unknown" && [repairButton("settle", lane), " "], c.lane && h("a.button", {href: href("lane", lane)}, "Open lane")],
     }));
 }
 

@@ -40,9 +40,9 @@ export const source = {
         h("div.line.tools", h("nav", {ariaLabel: "Pages"}, from && link("source", {source}, "Latest"),
           from !== "1" && list?.stored > problems.length && link("source", {source, from: 1}, "From the oldest"),
           from && last < Number(unreadable) + Number(rejected) && link("source", {source, from: last + 1}, "Newer")),
-        problems.some((p) => p.retryable && p.was !== "unknown") && repairButton("retry", {source, from}, "Retry all on this page")),
+        problems.some((p) => p.retryable && p.was !== "unknown") && repairButton("retry", {source, problems: problems.filter((p) => p.retryable).map((p) => p.number).join()}, "Retry all on this page")),
         table(["Problem", "Record", "Outcome", "Why", ""], problems.toReversed().map((p) =>
-          [...problemCells(p), p.retryable && repairButton("retry", {source, problem: p.number})]), "No problem is listed.")),
+          [...problemCells(p), p.retryable && repairButton("retry", {source, problems: p.number})]), "No problem is listed.")),
     ];
   },
 };
