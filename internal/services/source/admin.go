@@ -175,7 +175,12 @@ func (s *Sources) retry(ctx context.Context, d *definition, p *sourcev1.Problem)
 	// still recognized as a duplicate.
 	h, err := s.deliver(ctx, d, id, record, false)
 	if err != nil {
-		return err
+		retried.Problem = s.unfinished(id, record, err)
+		if unknown := retried.GetProblem().OutcomeUnknown; unknown == nil || *unknown {
+			return err
+		}
+		// The handler has failed or answered NotYet. Only this problem stays open, as after a rejection.
+		return s.submit(ctx, d.intake, retried, nil)
 	}
 	rejectedBefore := h.report.GetOutcome() == sourcev1.Report_REJECTED && h.report.GetReplayed() && p.GetRejected()
 	// This retry may be the first to report that the command's outcome is unknown. In that case do not send
