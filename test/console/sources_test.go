@@ -1,6 +1,7 @@
 package console
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 )
@@ -26,4 +27,30 @@ func TestAFailingHandlerDoesNotStopTheRetry(t *testing.T) {
 	if out := n.writ(t, "read", "--kind", "diary", "--id", "ann"); !strings.Contains(out, `"5"`) {
 		t.Errorf("want the two other deposits: %s", out)
 	}
+}
+
+func TestOpenProblemsBehindResolvedOnes(t *testing.T) {
+	t.Parallel()
+	n, send := startWithSource(t)
+	n.defineSource(t, "/currency")
+	for i := range 23 {
+		send(fmt.Sprint("evt_", i), `{"reference": "ann", "amount_minor": 1}`)
+	}
+	n.defineSource(t, "/reference")
+
+	b := newTab(t, n)
+	b.enter("Token", "operator-token")
+	b.see("Sign out")
+	b.open("source?source=shop")
+	b.press("Retry all on this page")
+	b.press("Retry now")
+	b.look("source-open", "Retried 20 records", "3 open", "Open problems")
+	b.holds("only the open ones are listed", `document.querySelectorAll("tbody tr").length === 3`)
+	b.press("Latest")
+	b.see("executed")
+	b.press("Only the open ones")
+	b.see("Open problems")
+	b.press("Retry all on this page")
+	b.press("Retry now")
+	b.see("Retried 3 records", "0 open")
 }

@@ -5,7 +5,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
+	"time"
 
 	"writ/internal/services/source"
 	"writ/internal/tools/adminclient"
@@ -34,9 +36,15 @@ func (c *console) sources(ctx context.Context, _ url.Values) (any, error) {
 	return list, err
 }
 
-// source returns a source's status with one page of its problems: the latest, unless the parameter "from" is set.
+// source returns a source's status with one page of its problems. The parameter "from" selects all problems from a
+// number on, "open" the open ones from a number on, and "latest" the latest. The default is the latest too, unless
+// all open problems are older.
 func (c *console) source(ctx context.Context, q url.Values) (any, error) {
 	from, err := numberOf(q, "from")
+	if err != nil {
+		return nil, err
+	}
+	openFrom, err := numberOf(q, "open")
 	if err != nil {
 		return nil, err
 	}
@@ -44,18 +52,48 @@ func (c *console) source(ctx context.Context, q url.Values) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	listed, open, next := res.GetProblems(), res.GetIntake().GetList().GetOpen(), uint64(0)
+	if from+openFrom == 0 && !q.Has("latest") && open > 0 && !slices.ContainsFunc(listed, isOpen) {
+		openFrom = 1
+	}
+	if openFrom > 0 {
+		listed, next, err = c.openProblems(ctx, q.Get("source"), openFrom, open)
+	}
 	problems := []object{}
-	for _, p := range res.GetProblems() {
+	for _, p := range listed {
 		problems = append(problems, problemJSON(p))
 	}
 	res.Problems = nil
-	return object{"status": message{res}, "problems": problems}, nil
+	return object{"status": message{res}, "problems": problems, "only_open": openFrom > 0, "next_open": next}, err
+}
+
+func isOpen(p *sourcev1.Problem) bool { return p.GetState() == sourcev1.Problem_OPEN }
+
+// openProblems searches for a source's open problems from a number on, given how many it has. If it stops early,
+// because of maxItems or searchFor, it returns the number at which to continue.
+func (c *console) openProblems(ctx context.Context, name string, from, total uint64) (found []*sourcev1.Problem, next uint64, _ error) {
+	for began := time.Now(); time.Since(began) < searchFor; {
+		res, err := c.sourceService().Status(ctx, &sourcev1.StatusRequest{Name: name, From: from})
+		page := res.GetProblems()
+		if len(page) == 0 {
+			return found, 0, err
+		}
+		from = page[len(page)-1].GetNumber() + 1
+		found = append(found, slices.DeleteFunc(page, func(p *sourcev1.Problem) bool { return !isOpen(p) })...)
+		if len(found) > maxItems {
+			return found[:maxItems], found[maxItems].GetNumber(), nil
+		}
+		if uint64(len(found)) >= total {
+			return found, 0, nil
+		}
+	}
+	return found, from, nil
 }
 
 func problemJSON(p *sourcev1.Problem) object {
 	return object{
 		"number": p.GetNumber(), "at": p.GetAt().AsTime(), "record": p.GetRecord(), "was": adminclient.ProblemCause(p), "now": strings.ToLower(p.GetState().String()),
-		"reason": p.GetReason(), "content": p.GetContent(), "retryable": p.GetState() == sourcev1.Problem_OPEN && p.GetRetryable(),
+		"reason": p.GetReason(), "content": p.GetContent(), "retryable": isOpen(p) && p.GetRetryable(),
 	}
 }
 

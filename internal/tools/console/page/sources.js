@@ -22,8 +22,8 @@ export const source = {
   under: "sources",
   live: true,
   top: ({source = ""}) => heading(source, "A source. Its problems are records that had no effect, or whose outcome is unknown."),
-  async body({source, from}) {
-    const {status, problems} = await get("source", {source, from});
+  async body(params) {
+    const {source, from} = params, {status, problems, only_open: onlyOpen, next_open: nextOpen} = await get("source", params);
     const {failure: fault, commands, ignored, duplicates, unreadable = 0, rejected = 0, positions = {}, list} = status.intake ?? {};
     const last = problems.at(-1)?.number;
     return [
@@ -36,8 +36,9 @@ export const source = {
         Problems: `${number(list?.open)} open, ${number(list?.stored)} listed, ${number(list?.expired)} expired unresolved`,
         Positions: Object.keys(positions).length > 0 && Object.entries(positions).map(([stream, at]) => h("p", `${stream} is at ${at}`)),
       })),
-      section("Problems",
-        h("div.line.tools", h("nav", {ariaLabel: "Pages"}, from && link("source", {source}, "Latest"),
+      section(onlyOpen ? "Open problems" : "Problems",
+        h("div.line.tools", h("nav", {ariaLabel: "Pages"}, (from || onlyOpen) && link("source", {source, latest: 1}, "Latest"),
+          !onlyOpen && list?.open > 0 && link("source", {source, open: 1}, "Only the open ones"), nextOpen > 0 && link("source", {source, open: nextOpen}, "Newer"),
           from !== "1" && list?.stored > problems.length && link("source", {source, from: 1}, "From the oldest"),
           from && last < Number(unreadable) + Number(rejected) && link("source", {source, from: last + 1}, "Newer")),
         problems.some((p) => p.retryable && p.was !== "unknown") && repairButton("retry", {source, problems: problems.filter((p) => p.retryable).map((p) => p.number).join()}, "Retry all on this page")),
