@@ -2,7 +2,7 @@
 import {caller, get} from "./api.js";
 import {concerns} from "./cluster.js";
 import {callFacts, eventCard, repairButton} from "./repair.js";
-import {badge, capital, entityLink, facts, field, filters, h, heading, href, link, note, section, table, when} from "./parts.js";
+import {badge, capital, entityLink, exact, facts, field, filters, h, heading, href, link, note, section, table, when} from "./parts.js";
 
 const meanings = {
   unknown: "A call may have taken effect. Check with its receiver, then settle it.",
@@ -34,7 +34,7 @@ export const effects = {
         h("nav", {ariaLabel: "States"}, tab(undefined, Object.values(counts).reduce((a, b) => a + b, 0)), Object.keys(meanings).map((state) => tab(state, counts[state] ?? 0))),
         h("div.actions", all("replay", "parked"), all("resume", "paused"))),
       table(["Lane", "State", "Events", "Why", ""], lanes.map((l) => [
-        [link("lane", named(l), h("bdi", l.from), " → ", h("bdi", l.to)), l.tenant !== caller.who.tenant && h("p.quiet", "Tenant ", l.tenant)],
+        [link("lane", named(l), h("bdi", exact(l.from)), " → ", h("bdi", exact(l.to))), l.tenant !== caller.who.tenant && h("p.quiet", "Tenant ", l.tenant)],
         badge(l.state), l.waiting, l.reason, buttons(l),
       ]), "No matching lane has waiting events."),
       (more > 0 || cut) && note(cut ? "There are more lanes than were counted" : `${more} more are not shown`, ": narrow the filter."),

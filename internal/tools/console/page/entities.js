@@ -1,7 +1,7 @@
 // The search for entities, and one entity with its history.
 import {caller, get, may} from "./api.js";
 import {journalsOf} from "./journals.js";
-import {badge, check, choose, empty, entityLink, facts, failure, field, filters, h, heading, hidden, link, nameOf, note, section, shortType, table, when} from "./parts.js";
+import {badge, check, choose, empty, entityLink, exact, facts, failure, field, filters, h, heading, hidden, link, nameOf, note, section, shortType, table, when} from "./parts.js";
 import {sagaTable} from "./sagas.js";
 
 export const entities = {
@@ -20,10 +20,12 @@ export const entities = {
   async body(params) {
     const found = (await get("entities", params)).filter((page) => page.entities.length || page.next);
     if (!found.length) return empty(`No entity of tenant ${params.tenant} matches. IDs are matched by prefix and are case-sensitive.`);
-    return found.map(({kind, entities, next}) => section(kind,
+    const [, named] = params.prefix?.match(/^([^/]+)\/./s) ?? [];
+    const other = named && Object.hasOwn(caller.kinds, named) && note("These IDs begin with the text. As a kind and an ID, it means ", entityLink(params.tenant, params.prefix), ".");
+    return [other, found.map(({kind, entities, next}) => section(kind,
       table(["Entity", "Version", "Content"], entities.map((e) =>
         [entityLink(params.tenant, kind + "/" + e.id), e.version, e.deleted ? badge("deleted") : h("code.brief", e.state)]), "Nothing on this page."),
-      next && h("p.more", params.kind ? link("entities", {...params, page: next}, "Next page") : link("entities", {...params, kind}, `More of ${kind}`))));
+      next && h("p.more", params.kind ? link("entities", {...params, page: next}, "Next page") : link("entities", {...params, kind}, `More of ${kind}`))))];
   },
 };
 
@@ -35,7 +37,7 @@ export const entity = {
   top(params) {
     const {tenant, entity = ""} = params, queries = caller.queries[entity.split("/")[0]];
     return [
-      heading(entity, [`Tenant ${tenant}`, may("view") && [" · ", link("explain", {tenant, entity}, "Explain this entity")]]),
+      heading(exact(entity), [`Tenant ${tenant}`, may("view") && [" · ", link("explain", {tenant, entity}, "Explain this entity")]]),
       Array.isArray(queries) && queries.length > 0 && filters("entity", "Ask",
         hidden({tenant, entity}),
         choose("Query", "query", params, "None", queries), field("Its fields as JSON", "data", params, {placeholder: "{}"})),

@@ -14,7 +14,7 @@ import {failures} from "./failures.js";
 import {job, jobs} from "./jobs.js";
 import {journal} from "./journals.js";
 import {kind, kinds} from "./kinds.js";
-import {badge, entityView, failure, field, fill, form, go, h, heading, href, notify, when} from "./parts.js";
+import {badge, failure, field, fill, form, go, h, heading, href, notify, when} from "./parts.js";
 import {replace} from "./place.js";
 import {projections} from "./projections.js";
 import {runbook} from "./runbook.js";
@@ -34,6 +34,7 @@ const [header, menu, main, footer, dialog] = ["header", "#menu", "main", "footer
 const pause = 5000;
 
 let turn = 0; // an answer to an earlier question must not replace a later one
+let searches = 0;
 let timer, shown;
 let proxied = false; // a proxy adds the token to each request
 
@@ -63,11 +64,19 @@ const tokenForm = (refusal) => form("card.sign-in", (given) => { token.set(given
 // sessionEnded is for a person whose token came from a proxy, which leads to its login when the page is loaded again.
 const sessionEnded = () => form("card.sign-in", () => location.reload(), heading("Your session has ended"), h("button.primary", "Sign in again"));
 
-function find(text, tenant) {
-  const [, entity, event] = text.match(/^(.+\/.+)#([\d.]+)$/) ?? [];
-  if (event) go("explain", {tenant, entity, event});
-  else if (/.\/./.test(text)) go(entityView(text), {tenant, entity: text});
-  else go("entities", {tenant, prefix: text});
+// find opens what a text names. An id can contain "/" and "#" too, so only the stored entities tell what is meant.
+async function find(text, tenant) {
+  const mine = ++searches, ask = (view, params) => get(view, {tenant, ...params}).catch(() => null);
+  const [, kind] = text.match(/^([^/]+)\/./s) ?? [], [, source, event] = text.match(/^(.+\/.+)#([\d.]+)$/s) ?? [];
+  const known = kind && Object.hasOwn(caller.kinds, kind);
+  let target = ["entities", {tenant, prefix: text}];
+  if (kind && !(await ask("entities", {prefix: text}))?.some((page) => page.entities.length)) {
+    const isEvent = event && may("view") && !(known && (await ask("entity", {entity: text}))?.version);
+    const traced = isEvent ? {entity: source, event} : {entity: text};
+    if (known && !isEvent) target = ["entity", {tenant, entity: text}];
+    else if (may("view") && await ask("explain", traced)) target = ["explain", {tenant, ...traced}]; // an event, or a sink's entity
+  }
+  if (mine === searches) go(...target);
 }
 
 // switcher opens the current list for another tenant. It suggests the tenants that are known without reading a shard.

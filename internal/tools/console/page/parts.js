@@ -3,7 +3,11 @@ import {caller, query} from "./api.js";
 
 // Characters that hide or reorder text could make one name look like another.
 const unseen = /[\0-\x08\x0b-\x1f\x7f-\x9f\u061c\u200b\u200e\u200f\u2028-\u202e\u2060-\u2069\ufeff]/g;
-const visible = (text) => String(text).replace(unseen, (c) => "\\u" + c.charCodeAt(0).toString(16).padStart(4, "0"));
+const escaped = (c) => "\\u" + c.charCodeAt(0).toString(16).padStart(4, "0");
+const visible = (text) => String(text).replace(unseen, escaped);
+
+// exact prepares an entity's name. It escapes all white space, except a single space between two words of the id.
+export const exact = (name) => name.replace(/[^\S ]|(?<=[\s/]) | (?=\s|$)/g, escaped);
 
 export function fill(element, ...children) {
   element.replaceChildren(...children.flat(Infinity).filter((c) => c || c === 0).map((c) => c instanceof Node ? c : visible(c)));
@@ -34,8 +38,8 @@ export function go(view, params) {
 }
 
 // A sink's entities have no state of their own to show, but a ledger to explain.
-export const entityView = (entity) => Object.hasOwn(caller.kinds, entity.split("/")[0]) ? "entity" : "explain";
-export const entityLink = (tenant, entity) => link(entityView(entity), {tenant, entity}, entity);
+const entityView = (entity) => Object.hasOwn(caller.kinds, entity.split("/")[0]) ? "entity" : "explain";
+export const entityLink = (tenant, entity) => link(entityView(entity), {tenant, entity}, exact(entity));
 
 const tones = {
   good: /^(healthy|active|ready|confirmed|executed|taken|OK)$/,
@@ -91,10 +95,13 @@ export const choose = (label, name, params, none, values, more = {}) =>
 export const check = (label, name, params) => h("label.check", h("input", {type: "checkbox", name, checked: !!params[name]}), label);
 export const hidden = (params) => Object.entries(params).map(([name, value]) => h("input", {type: "hidden", name, value}));
 
+// These fields take ids and keys, which can begin or end with a space.
+const untrimmed = ["text", "prefix", "entity", "from", "to", "key", "value"];
+
 export function form(name, submit, ...content) {
   const onsubmit = (event) => {
     event.preventDefault();
-    submit(Object.fromEntries([...new FormData(event.target)].map(([key, value]) => [key, value.trim()])));
+    submit(Object.fromEntries([...new FormData(event.target)].map(([key, value]) => [key, untrimmed.includes(key) ? value : value.trim()])));
   };
   return h("form." + name, {onsubmit}, content);
 }

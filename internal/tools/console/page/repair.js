@@ -1,6 +1,6 @@
 // The dialog for all repairs. The node makes the plans, and gets back the choice and the revisions that were shown.
 import {caller, mayRepair, post, query} from "./api.js";
-import {badge, capital, count, facts, failure, field, fill, form, h, note, notify, refresh, table, when} from "./parts.js";
+import {badge, capital, count, exact, facts, failure, field, fill, form, h, note, notify, refresh, table, when} from "./parts.js";
 
 const dialog = document.querySelector("dialog");
 const done = {replay: "Replayed", skip: "Skipped", settle: "Settled", resume: "Resumed", retry: "Retried", cancel: "Cancelled", continue: "Continued", undo: "Began to undo"};
@@ -42,7 +42,7 @@ async function ask(params) {
     const p = await post("preview", params);
     tell(box, p.title, h("p.quiet", "This is a preview. Nothing has been changed."),
       table(["From", "To", "Tenant", "State", "Events", ...p.rows ? [] : ["Why"]],
-        p.lanes?.map((l) => [l.from, l.to, l.tenant, badge(l.state), l.waiting, ...p.rows ? [] : [l.reason]])),
+        p.lanes?.map((l) => [exact(l.from), exact(l.to), l.tenant, badge(l.state), l.waiting, ...p.rows ? [] : [l.reason]])),
       table(["Problem", "Record", "Outcome", "Why"], p.problems?.map(problemCells)),
       p.rows?.map((row) => eventCard(row)), p.call && callFacts(p.call),
       [p.notes, p.choices?.map((c) => [c.warnings, c.items.map((item) => item.note)])].flat(Infinity).map((text) => text && note(text)),

@@ -1,6 +1,6 @@
 // The list of sagas, and the timeline of one.
 import {caller, get} from "./api.js";
-import {age, badge, capital, choose, entityLink, facts, field, filters, h, heading, href, link, note, number, section, shortType, table, when} from "./parts.js";
+import {age, badge, capital, choose, entityLink, exact, facts, field, filters, h, heading, href, link, note, number, section, shortType, table, when} from "./parts.js";
 import {repairButton} from "./repair.js";
 
 const states = {stuck: "bad", held: "bad", running: "plain", waiting: "plain", undoing: "warn", abandoned: "bad", undone: "plain", completed: "good"};
@@ -101,6 +101,6 @@ export const saga = {
   under: "sagas",
   ofTenant: true,
   live: true,
-  top: ({tenant, entity = ""}) => heading(entity, `A saga of tenant ${tenant}.`),
+  top: ({tenant, entity = ""}) => heading(exact(entity), `A saga of tenant ${tenant}.`),
   body: async (params) => timeline(await get("saga", params)),
 };
