@@ -24,12 +24,16 @@ function parseExactly(text) {
   return JSON.parse(text, (_, value, context) => isRounded(value, context?.source) ? JSON.rawJSON(context.source) : value);
 }
 
+// answeredAt is when the node last sent something that a view shows.
+export let answeredAt;
+
 async function request(path, options) {
   const headers = {"Writ-Console": "1"};
   if (token.get()) headers.Authorization = "Bearer " + token.get();
   const response = await fetch("api/" + path, {...options, headers, signal: AbortSignal.timeout(40_000)}).catch(() => null);
   if (!response) throw new Error("This node does not respond. Try the console on another node.");
   const body = await response.text().then(path.startsWith("saga?") ? parseExactly : JSON.parse).catch(() => null);
+  if (response.ok && body && path !== "caller") answeredAt = new Date().toISOString();
   if (response.ok && body) return body;
   throw Object.assign(new Error(body?.detail ?? `The response cannot be read (status ${response.status}).`), {status: response.status});
 }

@@ -3,7 +3,7 @@
 // A view has a title, top(params) for what needs no answer of the node, and body(params).
 // The body of a live view is asked for again while the tab is in sight.
 import {activity, network} from "./activity.js";
-import {caller, get, may, mayRepair, token} from "./api.js";
+import {answeredAt, caller, get, may, mayRepair, token} from "./api.js";
 import {apps} from "./apps.js";
 import {orders, overview, shards} from "./cluster.js";
 import {commands} from "./commands.js";
@@ -36,6 +36,7 @@ const pause = 5000;
 let turn = 0; // an answer to an earlier question must not replace a later one
 let searches = 0;
 let timer, shown;
+let signingIn = false; // the address may be left over from another token
 let proxied = false; // a proxy adds the token to each request
 
 const brand = () => h("a.brand", {href: "#/"}, h("img", {src: "icon.svg", alt: ""}), "Writ");
@@ -45,7 +46,8 @@ function signIn(error) {
   token.forget();
   turn++;
   caller.who = shown = null;
-  dialog.close();
+  signingIn = true;
+  fill(dialog).close();
   notify("");
   fill(header, h("div.bar", brand()));
   fill(menu);
@@ -130,6 +132,9 @@ async function show() {
   const name = path || (may("view") ? "overview" : may("operate") ? "shards" : "entities");
   const view = views.get(name) ?? {title: "Not found", top: () => heading("There is no such page"), body: () => null};
   const params = Object.fromEntries(new URLSearchParams(search));
+  const foreign = signingIn && params.tenant && !may("view") && ![caller.who.tenant, ...caller.who.tenants].some((own) => own === "*" || own === params.tenant);
+  signingIn = false;
+  if (foreign) return location.replace("#/");
   if (view.ofTenant) params.tenant ||= caller.who.tenant;
   shown = {view, params, body: h("div", h("p.quiet", "Loading…"))};
   document.title = `${view.title} · Writ`;
@@ -154,7 +159,7 @@ async function load(soon) {
   if (mine !== turn) return;
   replace(body, content);
   main.ariaBusy = false;
-  fill(footer, `Cluster ${caller.cluster}, as node ${caller.node} saw it at `, when(new Date().toISOString()), ` · Writ ${caller.version}`);
+  fill(footer, `Cluster ${caller.cluster}`, answeredAt && [`, as node ${caller.node} saw it at `, when(answeredAt)], ` · Writ ${caller.version}`);
   // A cluster that answers slowly is asked less often.
   if (view.live) timer = setTimeout(tick, soon ?? pause + 5 * (performance.now() - began));
 }
@@ -164,6 +169,15 @@ function tick() {
   else load();
 }
 
+// checkToken takes the data off the screen once the token has ended, also while no view asks for more.
+async function checkToken() {
+  const {who} = caller;
+  if (!who || who.open || document.hidden) return;
+  await get("caller").catch((error) => caller.who?.name === who.name && (error.status === 401 || error.status === 403 && token.get()) && signIn(error));
+}
+
+setInterval(checkToken, pause);
+document.addEventListener("visibilitychange", checkToken);
 addEventListener("hashchange", show);
 addEventListener("refresh", () => load(500)); // what was fixed moves on at once
 addEventListener("keydown", (event) => {
