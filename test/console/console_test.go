@@ -76,7 +76,8 @@ func TestABadDay(t *testing.T) {
 		pay(to, "to-"+to, amount)
 	}
 	b.press("Overview")
-	b.look("overview", "3 calls to bank of unknown outcome", "2 lanes to bank parked")
+	b.look("overview", "3 calls to bank of unknown outcome", "2 lanes to bank parked", "account/erin, tenant default", "account/grace, tenant default")
+	b.holds("the advice is given once", `document.body.innerText.match(/ask the receiver/gi).length === 1`)
 	b.press("Effects")
 	b.look("effects", "Unknown 3", "Parked 2")
 	b.press("Replay all parked…")

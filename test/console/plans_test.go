@@ -28,11 +28,12 @@ import (
 func TestAChargeThatHappened(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
-	booked := map[string]int{}
+	booked, keys := map[string]int{}, make(chan string, 10)
 	vendor := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		mu.Lock()
 		defer mu.Unlock()
 		booked[r.URL.Path]++
+		keys <- r.Header.Get("Idempotency-Key")
 		if r.URL.Path == "/charges" {
 			w.WriteHeader(http.StatusInternalServerError)
 		}
@@ -66,6 +67,7 @@ func TestAChargeThatHappened(t *testing.T) {
 	b.page.MustEval(`() => document.querySelector("dialog [name=reply]").select()`)
 	b.enter("If it happened", `{"id": "ch_1"}`)
 	b.see("Settled.", "completed", `{"id":"ch_1"}`)
+	b.see("External ID", <-keys)
 	b.open("entity?entity=order/o1")
 	b.see(`"status": "shipped"`, "parcel-7")
 	mu.Lock()

@@ -64,3 +64,24 @@ func TestSagas(t *testing.T) {
 	b.press("Retry the saga")
 	b.look("saga-undone", "undone", "Ended", "SAGA_CANCELLED")
 }
+
+func TestRetryOfASagaFromItsFailure(t *testing.T) {
+	t.Parallel()
+	n, send := startShop(t)
+	send("order/ann", "place", "Act", `{"to_id": "tea", "what": "buggy"}`)
+	send("order/ann", "approve", "Touch", "{}")
+	n.awaitOutput(t, "step_failed", 1, "sagas", "list")
+
+	b := newTab(t, n)
+	b.enter("Token", "operator-token")
+	b.press("Failures")
+	b.see("a bug")
+	b.press("order/ann")
+	b.press("Retry…")
+	b.see("Nothing has been changed")
+	b.press("Retry the saga")
+	b.see("A saga of tenant default")
+	send("order/ann", "fix", "Renew", "{}")
+	b.see("completed")
+	b.holds("the old failure is gone", `!document.body.innerText.includes("a bug")`)
+}

@@ -10,6 +10,9 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
+// callsListed limits [Warning.Calls].
+const callsListed = 5
+
 // Overview summarizes the state of the cluster.
 type Overview struct {
 	// Warnings lists what needs attention, the urgent items first.
@@ -45,6 +48,8 @@ type Warning struct {
 	// Subject is that of the first problem. It says where to find the details.
 	Subject *writv1.Subject `json:"subject"`
 	Paused  *Pause          `json:"paused,omitempty"`
+	// Calls lists the first few lanes of a warning about unknown calls.
+	Calls []*nodev1.LaneName `json:"calls,omitempty"`
 }
 
 // Pause is a sink, a source or a destination that an operator has paused.
@@ -63,6 +68,11 @@ func Look(ctx context.Context, admin nodev1.AdminServiceClient, cluster *nodev1.
 	o.Partial = lanes.Cut || len(lanes.Missed) > 0
 	for _, l := range lanes.Lanes {
 		o.Waiting += l.Waiting()
+		for i, w := range o.Warnings {
+			if w.Code == problem.CallsUnknown && l.State() == Unknown && w.Subject.GetLane() == l.Info.GetDestination().GetKind() && len(w.Calls) < callsListed {
+				o.Warnings[i].Text, o.Warnings[i].Calls = "Ask the receiver whether each call took effect, and then settle it.", append(w.Calls, l.name())
+			}
+		}
 	}
 	o.definitions(ctx, admin, nodev1.Definition_SINK, lanes)
 	o.definitions(ctx, admin, nodev1.Definition_SOURCE, Survey{})
@@ -77,7 +87,7 @@ func Warnings(problems []*writv1.Problem) (list []Warning) {
 			texts = append(texts, problem.Text(p))
 		}
 		p, s := group[0], group[0].GetSubject()
-		w := Warning{p.GetCode(), problem.Severity(p), p.GetSeverity() == writv1.Problem_CRITICAL, group.Title(), FirstFew(texts), p.GetRunbook(), s, nil}
+		w := Warning{p.GetCode(), problem.Severity(p), p.GetSeverity() == writv1.Problem_CRITICAL, group.Title(), FirstFew(texts), p.GetRunbook(), s, nil, nil}
 		if problem.Has(group, problem.DestinationPaused, problem.SinkPaused, problem.SourcePaused) {
 			w.Paused = &Pause{s.GetSink(), s.GetSource(), s.GetTenant(), problem.Destination(s)}
 		}

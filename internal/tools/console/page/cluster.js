@@ -3,7 +3,7 @@ import {get} from "./api.js";
 import {failureNote} from "./failures.js";
 import {repairButton} from "./repair.js";
 import {ranges, splits} from "./splits.js";
-import {badge, capital, count, failure, field, figure, filters, h, heading, href, link, nameOf, note, section, table, when} from "./parts.js";
+import {badge, capital, count, exact, failure, field, figure, filters, h, heading, href, link, nameOf, note, section, table, when} from "./parts.js";
 import {overviewPlots} from "./plots.js";
 import {ago} from "./storage.js";
 
@@ -21,8 +21,10 @@ export function concerns(list) {
     if (s?.job) return open("Show jobs", "jobs");
     return code === "read_model_failing" && open("Show read models", "projections");
   };
+  const call = ({source, destination}) => h("li",
+    link("lane", {tenant: source.tenant, from: nameOf(source), to: nameOf(destination)}, exact(nameOf(source))), h("span.quiet", ", tenant ", source.tenant));
   return list?.length > 0 && h("ul.concerns", list.map((c) => h("li.card." + (c.urgent ? "bad" : "warn"),
-    h("div", h("strong", capital(c.title)), h("p.quiet", c.text), h("p.quiet", `${capital(c.severity)}: ${c.code}. `, c.runbook && link("runbook", {entry: c.runbook.split("#")[1]}, "What to do"))),
+    h("div", h("strong", capital(c.title)), h("p.quiet", c.text), c.calls && h("ul", c.calls.map(call)), h("p.quiet", `${capital(c.severity)}: ${c.code}. `, c.runbook && link("runbook", {entry: c.runbook.split("#")[1]}, "What to do"))),
     c.paused ? repairButton("resume", c.paused) : details(c))));
 }
 

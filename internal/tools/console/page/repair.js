@@ -1,6 +1,6 @@
 // The dialog for all repairs. The node makes the plans, and gets back the choice and the revisions that were shown.
 import {caller, mayRepair, post, query} from "./api.js";
-import {badge, capital, count, exact, facts, failure, field, fill, form, h, note, notify, refresh, table, when} from "./parts.js";
+import {badge, capital, count, exact, facts, failure, field, fill, form, go, h, note, notify, refresh, table, when} from "./parts.js";
 
 const dialog = document.querySelector("dialog");
 const done = {replay: "Replayed", skip: "Skipped", settle: "Settled", resume: "Resumed", retry: "Retried", cancel: "Cancelled", continue: "Continued", undo: "Began to undo"};
@@ -90,6 +90,8 @@ async function order(box, params, p, items) {
     } else {
       if (box.isConnected) dialog.close();
       notify(`${done[params.action]}${shown > 1 ? " " + count(shown, noun) : ""}. This page will show the result.`);
+      // Other views show a saga only while it is open.
+      if (params.saga && box.isConnected && !location.hash.startsWith("#/saga?")) go("saga", {tenant: params.tenant, entity: params.entity, saga: params.saga});
     }
   } catch (error) {
     fail(error.status < 500 ? "The operation was refused" : "The outcome of the operation is unknown", failure(error.message));

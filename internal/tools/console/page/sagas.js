@@ -24,7 +24,7 @@ function call(s, c, role) {
       h("p", h("small", role), c.to ? [h("strong", shortType(c.type)), c.sink ? " to sink " : " to ", entityLink(s.tenant, c.to)] : ["Handler ", h("strong", c.handler)]),
       h("p", c.sent_at && c.answered_at && c.state !== "open" && h("span.quiet", between(c.sent_at, c.answered_at), " "), badge(stopped(c) ? c.lane : c.state.replace("_", " "), shade(c)))),
     !idle && facts({
-      "Sent": c.sent_at && [when(c.sent_at), `, as call ${c.call}`], "Key": c.key, "Message": json(c.request), "Reply": json(c.reply), "Reason": c.refusal,
+      "Sent": c.sent_at && [when(c.sent_at), `, as call ${c.call}`], "Key": c.key, "External ID": c.external_id, "Message": json(c.request), "Reply": json(c.reply), "Reason": c.refusal,
       "Next attempt": when(c.retry_at), "Settled": c.settled && "By an operator",
       "Waiting": c.waits && [h("p", c.waits), c.lane === "unknown" && [repairButton("settle", lane), " "], c.lane && h("a.button", {href: href("lane", lane)}, "Open lane")],
     }));
