@@ -252,7 +252,8 @@ func testChangedIndexFunctionRebuildsItsIndex(t *testing.T) {
 	writeMemos(t, c.client(), "usual", memoIDs(entities)...)
 	writeMemos(t, c.client(), "rare", rare...)
 
-	restart(binary("second", "new"), "n1")
+	// Until the others have heard of n1's new binary, a new leader among them may still compare for the first one.
+	readsAll(func() { restart(binary("second", "new"), "n1") })
 	if readsAll(func() { restart(c.conf, "n2") }) {
 		t.Error("the index was compared in the middle of an upgrade")
 	}
