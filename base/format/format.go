@@ -22,6 +22,8 @@ const (
 	SendingTimes uint32 = 12
 	// KeptProblems is the first format in which a source keeps an open problem beyond its retention, unless it was rejected.
 	KeptProblems uint32 = 12
+	// ShownRetries is the first format in which an entity's history shows an operator's retry of a source's record.
+	ShownRetries uint32 = 12
 	// VerifiedCredentials is the first format in which a definition that sends a credential without verified TLS must
 	// say "insecure".
 	VerifiedCredentials uint32 = 12

@@ -2,8 +2,10 @@ package model
 
 import (
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -39,6 +41,7 @@ type rareChanges struct {
 	traceparent string
 	saga        SagaRun
 	gaps        gaps
+	retry       *Retry
 }
 
 func (r *Run) readRare() rareChanges {
@@ -201,6 +204,35 @@ func (r *Run) Abort(err error) { r.failure = err }
 // with this error even if it recovered from the panic, because the handler could otherwise mistake an
 // unreadable entry for a missing one.
 func (r *Run) Failure() error { return r.failure }
+
+// Retry names the command of a source's record that an operator has retried.
+type Retry struct {
+	// Command is the type under which the command's keys are stored.
+	Command, Key string
+}
+
+const retryLabel = " (retry "
+
+// RetryOf returns the retries of a stored key, which may itself be a retry's.
+func RetryOf(commandType, key string) Retry {
+	command, _, _ := strings.Cut(commandType, retryLabel)
+	return Retry{command, key}
+}
+
+// Type returns the command type under which the key stores the nth retry, counting from 1. No client can send that
+// type, so the key's first outcome stays the answer to every duplicate.
+func (r Retry) Type(n int) string { return fmt.Sprint(r.Command, retryLabel, n, ")") }
+
+// SetRetry notes that [Run.Try] has executed a retried command, so that the entity's history shows it.
+func (r *Run) SetRetry(retry Retry) { r.writeRare().retry = &retry }
+
+// Retry returns what [Run.SetRetry] has noted, or nil.
+func (r *Run) Retry() *Retry {
+	if r.rare == nil {
+		return nil
+	}
+	return r.rare.retry
+}
 
 // Try runs the command handler h from within an event's handler. If h returns an error, Try undoes its
 // changes to state and to the run, so that the event can still be applied without the command's effects.

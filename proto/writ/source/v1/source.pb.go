@@ -1150,7 +1150,9 @@ type Command struct {
 	// The number of the problem that this command is to resolve.
 	Problem uint64 `protobuf:"varint,9,opt,name=problem,proto3" json:"problem,omitempty"`
 	// It is at least 11. Nodes of version 0.13.0 mark a problem's outcome as unknown only if it is set.
-	Format        uint32 `protobuf:"varint,10,opt,name=format,proto3" json:"format,omitempty"`
+	Format uint32 `protobuf:"varint,10,opt,name=format,proto3" json:"format,omitempty"`
+	// From format 12 on, in an operator's retry: the key under which the entity's history shows the command.
+	HistoryKey    string `protobuf:"bytes,11,opt,name=history_key,json=historyKey,proto3" json:"history_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1253,6 +1255,13 @@ func (x *Command) GetFormat() uint32 {
 		return x.Format
 	}
 	return 0
+}
+
+func (x *Command) GetHistoryKey() string {
+	if x != nil {
+		return x.HistoryKey
+	}
+	return ""
 }
 
 // Record is a record as it arrived.
@@ -2283,7 +2292,7 @@ const file_writ_source_v1_source_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\n" +
 	"\n" +
-	"\b_stopped\"\xab\x02\n" +
+	"\b_stopped\"\xcc\x02\n" +
 	"\aCommand\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12.\n" +
@@ -2295,7 +2304,9 @@ const file_writ_source_v1_source_proto_rawDesc = "" +
 	"\bidentity\x18\b \x01(\fR\bidentity\x12\x18\n" +
 	"\aproblem\x18\t \x01(\x04R\aproblem\x12\x16\n" +
 	"\x06format\x18\n" +
-	" \x01(\rR\x06format\"\xce\x01\n" +
+	" \x01(\rR\x06format\x12\x1f\n" +
+	"\vhistory_key\x18\v \x01(\tR\n" +
+	"historyKey\"\xce\x01\n" +
 	"\x06Record\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\fR\x04type\x12\x12\n" +
