@@ -1,6 +1,7 @@
 package remote
 
 import (
+	"bytes"
 	"slices"
 	"sync/atomic"
 
@@ -148,6 +149,31 @@ var encodedMethods = protoiface.Methods{ //nolint:gochecknoglobals // a constant
 	CheckInitialized: func(protoiface.CheckInitializedInput) (protoiface.CheckInitializedOutput, error) {
 		return protoiface.CheckInitializedOutput{}, nil
 	},
+}
+
+// validate checks the encoding of a message. Most commands change little of a long list, so it skips the fields with
+// which the data begins and ends like known, a valid message of the same type.
+func validate(of protoreflect.MessageDescriptor, data, known []byte) error {
+	changed := data
+	for len(known) > 0 {
+		_, _, n := protowire.ConsumeField(known)
+		if !bytes.HasPrefix(changed, known[:n]) {
+			break
+		}
+		changed, known = changed[n:], known[n:]
+	}
+	suffix := 0
+	for suffix < min(len(changed), len(known)) && changed[len(changed)-1-suffix] == known[len(known)-1-suffix] {
+		suffix++
+	}
+	for len(known) > suffix {
+		_, _, n := protowire.ConsumeField(known)
+		known = known[n:]
+	}
+	if wire.Measure(of, changed[:len(changed)-len(known)]).Err == nil {
+		return nil
+	}
+	return wire.Measure(of, data).Err // what looks like known's last fields may be the content of another one
 }
 
 // bytesOf returns the encoding of a message. The caller must not modify it.

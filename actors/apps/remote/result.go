@@ -18,7 +18,6 @@ import (
 
 	"writ/base/model"
 	"writ/base/textutil"
-	"writ/base/wire"
 	"writ/base/workerproto"
 )
 
@@ -98,8 +97,12 @@ func (h *call) bytes(s workerproto.Span) ([]byte, error) {
 // the frame would keep the whole frame in memory.
 func (h *call) payload(of protoreflect.MessageDescriptor, s workerproto.Span) (*encoded, error) {
 	data, err := h.bytes(s)
+	var known []byte
+	if of == h.state.desc {
+		known = h.state.data
+	}
 	if err == nil {
-		err = wire.Measure(of, data).Err
+		err = validate(of, data, known)
 	}
 	if err != nil {
 		return nil, err
