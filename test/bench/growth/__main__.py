@@ -8,7 +8,7 @@ import sys
 from contextlib import ExitStack
 from pathlib import Path
 
-names = sorted({path.stem for path in Path(__file__).parent.glob("*.py")} - {"__main__", "lab"})
+names = sorted({path.stem for path in Path(__file__).parent.glob("*.py")} - {"__main__", "cases", "lab"})
 if not sys.argv[2:] or sys.argv[1] not in names:
     sys.exit(f"{__doc__}The names are {', '.join(names)}.")
 with ExitStack() as stack:

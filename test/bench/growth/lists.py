@@ -7,7 +7,6 @@ import json
 import statistics
 import sys
 import time
-import urllib.request
 import uuid
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -39,6 +38,11 @@ class Change:
     line: Annotated[int, 1] = 0
 
 
+@dataclass
+class Update:
+    line: Annotated[int, 1] = 0
+
+
 app = writ.App("lists.v1")
 carts = app.kind("cart", Cart)
 
@@ -55,10 +59,14 @@ def change(c: writ.Context, s: Cart, cmd: Change) -> writ.Empty:
     return writ.Empty()
 
 
+@carts.command
+def update(c: writ.Context, s: Cart, cmd: Update) -> Cart:
+    s.lines[cmd.line].quantity += 1
+    return s
+
+
 def request(lab: Lab, path: str, body: bytes | None = None) -> bytes:
-    call = urllib.request.Request(f"{lab.url}/v1/cart/a{path}", body, {"Idempotency-Key": uuid.uuid4().hex})
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(call) as response:
-        return bytes(response.read())
+    return lab.request("/v1/cart/a" + path, body, {"Idempotency-Key": uuid.uuid4().hex})
 
 
 def read(lab: Lab) -> None:
@@ -68,9 +76,9 @@ def read(lab: Lab) -> None:
 
 def idle_cpu(labs: list[Lab], seconds: float = 3) -> list[float]:
     """Returns the share of a core that each node uses without any calls, as it does while it waits for its worker."""
-    before = [cpu(lab.node) for lab in labs]
+    before = [cpu(*lab.nodes) for lab in labs]
     time.sleep(seconds)
-    return [(cpu(lab.node) - used) / seconds for lab, used in zip(labs, before, strict=True)]
+    return [(cpu(*lab.nodes) - used) / seconds for lab, used in zip(labs, before, strict=True)]
 
 
 def main(stack: ExitStack, binary: str, other: str, other_library: str, calls: str = "8") -> None:
@@ -89,7 +97,8 @@ def main(stack: ExitStack, binary: str, other: str, other_library: str, calls: s
         "a binary command with short elements": lambda lab: request(lab, "/Cart?encoding=protobuf", sparse),
         "a binary command with the list": lambda lab: request(lab, "/Cart?encoding=protobuf", as_binary),
         "a JSON command with the list": lambda lab: request(lab, "/Cart", as_json),
-        "a command that changes one element": lambda lab: request(lab, "/Change", b'{"line": 5000}'),
+        "a change of one element that returns the state": lambda lab: request(lab, "/Update", b'{"line": 5000}'),
+        "a change of one element with an empty reply": lambda lab: request(lab, "/Change", b'{"line": 5000}'),
         "an HTTP read": read,
     }
 
@@ -98,9 +107,9 @@ def main(stack: ExitStack, binary: str, other: str, other_library: str, calls: s
         used, waited = [0.0, 0.0], [0.0, 0.0]
         for _ in range(int(calls)):
             for i, lab in enumerate(labs):  # in turns, so that other load affects both alike
-                before, began = cpu(lab.node), time.monotonic()
+                before, began = cpu(*lab.nodes), time.monotonic()
                 call(lab)
-                used[i] += cpu(lab.node) - before
+                used[i] += cpu(*lab.nodes) - before
                 waited[i] += time.monotonic() - began
         return [1000 * each / int(calls) for each in (*used, waited[0] * idle[0], waited[1] * idle[1])]
 

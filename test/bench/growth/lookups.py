@@ -54,7 +54,7 @@ def measure(client: writ.Client, pids: list[int], size: int, together: bool) -> 
 
 def main(stack: ExitStack, binary: str) -> None:
     lab = Lab(stack, binary, sys.executable, __file__)
-    client, pids = writ.Client([lab.url]), [lab.node, lab.worker]
+    client, pids = writ.Client([lab.url]), [*lab.nodes, lab.worker]
     for size in SIZES:
         for _ in range(size // BATCH):
             client.call(fill, str(size), Count(BATCH))

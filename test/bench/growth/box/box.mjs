@@ -58,7 +58,7 @@ const saga = boxes.saga(app.message("Gather", { n: int(1) }), Item, { deadlineMs
 const gathered = saga.join("gathered", Item, (c, s, replies) => saga.finish({ count: replies.length }));
 saga.start((c, s, { n }) => gather(numbers(n).map((i) => doIt.call(`${c.id}/${i}`, { op: "label", n: 1 }, { harmless: true })), gathered));
 
-// Executes a Step of features.py with a Client, a World or a Runtime, and returns its count.
+// Executes a Step of cases.py with a Client, a World or a Runtime, and returns its count.
 async function run(target, { verb, id: pattern, op, n, times }) {
   const ids = numbers(times).map((i) => pattern.replace("#", i)), isClient = target instanceof Client;
   const [command, fields] = verb.startsWith("saga") ? [saga, { n }] : [doIt, { op, n }];
@@ -75,6 +75,13 @@ async function run(target, { verb, id: pattern, op, n, times }) {
     journal: (id) => length(target.journal(boxes, id, notes)),
     list: (prefix) => select({ prefix }),
     index: (value) => select({ index: "by_label", value }),
+    watch: async (prefix) => {
+      let found = 0;
+      for await (const batch of target.watch(boxes, { existing: true })) {
+        found += batch.entities.filter((entity) => entity.id.startsWith(prefix)).length;
+        if (batch.caughtUp) return found;
+      }
+    },
     count: (prefix) => target.count(boxes, { prefix }),
   }[verb] ?? (async (id) => (await target.call(command, id, fields)).count);
   let total = 0;
@@ -86,7 +93,7 @@ const [role, binary] = process.argv.slice(2);
 if (role === "worker") {
   await app.run();
 } else {
-  const target = role === "client" ? new Client({ nodes: [process.env.WRIT_URL] })
+  const target = role === "client" ? new Client({ token: process.env.WRIT_TOKEN, tls: process.env.WRIT_CA && { ca: process.env.WRIT_CA } })
     : role === "world" ? new World(app) : await Runtime.start(app, { binary });
   if (role !== "client") await target.answer(vendor, (item) => item);
   for await (const line of createInterface({ input: process.stdin })) console.log(String(await run(target, JSON.parse(line))));

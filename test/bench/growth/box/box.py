@@ -149,7 +149,7 @@ def gathered(c: writ.Context, s: Box, replies: list[Item]) -> writ.Next[Item]:
 
 
 def run(target: Any, verb: str, id: str, op: str, n: int, times: int) -> int:
-    """Executes a Step of features.py with a Client, a World or a Runtime, and returns its count."""
+    """Executes a Step of cases.py with a Client, a World or a Runtime, and returns its count."""
     ids = [id.replace("#", str(i)) for i in range(times)]
     if verb in ("many", "sagas"):
         command, message = (do, Do(op, n)) if verb == "many" else (gather, Gather(n))
@@ -162,6 +162,14 @@ def run(target: Any, verb: str, id: str, op: str, n: int, times: int) -> int:
     def select(where: writ.Selection) -> int:
         return len(target.ids(boxes, where) if isinstance(target, Runtime) else list(target.states(boxes, where)))
 
+    def watch(prefix: str) -> int:
+        found = 0
+        for batch in target.watch("box", existing=True):
+            found += sum(entity.id.startswith(prefix) for entity in batch.entities)
+            if batch.caught_up:
+                break
+        return found
+
     verbs = {
         "call": lambda id: target.call(do, id, Do(op, n)).count,
         "saga": lambda id: target.call(gather, id, Gather(n)).count,
@@ -171,6 +179,7 @@ def run(target: Any, verb: str, id: str, op: str, n: int, times: int) -> int:
         "journal": lambda id: len(list(target.journal(boxes, id, notes))),
         "list": lambda id: select(writ.Selection(prefix=id)),
         "index": lambda id: select(writ.Selection(index="by_label", value=id)),
+        "watch": watch,
         "count": lambda id: target.count("box", writ.Selection(prefix=id)),
     }
     return sum(map(verbs[verb], ids))
@@ -181,7 +190,8 @@ def main(role: str, binary: str | None = None) -> None:
     if role == "worker":
         return app.run()
     if role == "client":
-        target = writ.Client([os.environ["WRIT_URL"]])
+        ca = os.environ.get("WRIT_CA")
+        target = writ.Client(token=os.environ.get("WRIT_TOKEN"), tls=writ.TlsFiles(ca) if ca else None)
     else:
         target = World(app) if role == "world" else Runtime(app, binary=binary)
         target.answer(vendor, lambda item: item)

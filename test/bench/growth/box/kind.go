@@ -11,6 +11,7 @@ import (
 
 const (
 	boxes entity.Name[*v1.Box]   = "box"
+	sums  entity.Name[*v1.Box]   = "sum"
 	items entity.Table[*v1.Item] = "items"
 )
 
@@ -67,6 +68,22 @@ func kind(withSink bool) entity.Definer {
 	gathered.Handle(func(_ *entity.Context, _ *v1.Box, replies []*v1.Item) (*entity.Next, error) {
 		return saga.Finish(&v1.Item{Count: int64(len(replies))}), nil
 	})
+	return k
+}
+
+// readModel counts the notes of the boxes whose id ends in "/sum", by the first part of their id.
+func readModel() entity.Definer {
+	route := func(e entity.JournalEntry[*v1.Item]) string {
+		if root, _, _ := strings.Cut(e.ID, "/"); strings.HasSuffix(e.ID, "/sum") {
+			return root
+		}
+		return ""
+	}
+	k := sums.Kind()
+	entity.Project(k, 1, entity.Fold(notes, route, func(_ *entity.Context, s *v1.Box, _ *v1.Item) error {
+		s.Done++
+		return nil
+	}))
 	return k
 }
 

@@ -8,6 +8,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -38,7 +39,7 @@ func main() {
 	case "worker":
 		worker.Main(worker.App{Name: "writ.growth.v1", Kinds: kinds(), Functions: []worker.SinkFunction{echo}})
 	case "client":
-		cl, err := client.New(client.Config{Addresses: []string{os.Getenv("WRIT_ADDR")}})
+		cl, err := connect()
 		if err != nil {
 			log.Fatal(err)
 		}
@@ -53,11 +54,21 @@ func main() {
 			})
 		}}}, nil, nil)
 	default:
-		cli.Main(kind(false))
+		cli.Main(kind(false), readModel())
 	}
 }
 
-// step is the class Step of features.py.
+func connect() (_ *client.Client, err error) {
+	cfg := client.Config{Addresses: strings.Split(os.Getenv("WRIT_ADDR"), ","), Token: os.Getenv("WRIT_TOKEN")}
+	if ca := os.Getenv("WRIT_CA"); ca != "" {
+		if cfg.GetTLS, err = client.TLSFromFiles(ca, "", ""); err != nil {
+			return nil, err
+		}
+	}
+	return client.New(cfg)
+}
+
+// step is the class Step of cases.py.
 type step struct {
 	Verb, ID, Op string
 	N, Times     int64
@@ -130,8 +141,10 @@ func (s step) once(ctx context.Context, cl *client.Client, id string) (int64, er
 		box, _, err := client.Get(ctx, cl, boxes, id)
 		return int64(len(box.GetItems())), err
 	case "settle":
-		box, _, err := client.Get(ctx, cl, boxes, id)
+		box, _, err := client.Get(ctx, cl, entity.Name[*v1.Box](cmp.Or(s.Op, string(boxes))), id)
 		return box.GetDone(), err
+	case "watch":
+		return watch(ctx, cl, id)
 	case "journal":
 		return length(client.ReadJournal(ctx, cl, notes, id))
 	case "list":
@@ -143,6 +156,21 @@ func (s step) once(ctx context.Context, cl *client.Client, id string) (int64, er
 		return int64(counted.Entities), err
 	}
 	return 0, fmt.Errorf("no verb %q", s.Verb)
+}
+
+// watch counts the existing boxes with a prefix in a change stream.
+func watch(ctx context.Context, cl *client.Client, prefix string) (found int64, _ error) {
+	for batch, err := range client.Watch(ctx, cl, boxes, client.WatchOptions{Existing: true}) {
+		for _, box := range batch.Entities {
+			if strings.HasPrefix(box.ID, prefix) {
+				found++
+			}
+		}
+		if err != nil || batch.CaughtUp {
+			return found, err
+		}
+	}
+	return found, ctx.Err()
 }
 
 func length[T any](all iter.Seq2[T, error]) (n int64, _ error) {
