@@ -44,6 +44,18 @@ install_interop() {
 	if has micromamba; then scripts/install-tool minio; fi
 }
 
+# use_new_postgres installs the newest PostgreSQL until the stage ends, and selects it. Root runs PostgreSQL as another
+# user, who could not read it in root's cache.
+use_new_postgres() {
+	postgres_tools=$(mktemp -d)
+	trap 'rm -rf "$postgres_tools" bin/postgres' EXIT
+	chmod 755 "$postgres_tools"
+	WRIT_TOOLS=$postgres_tools scripts/install-tool postgres
+	bin/postgres --version
+	WRIT_POSTGRES_BIN=$(dirname "$(readlink bin/postgres)")
+	export WRIT_POSTGRES_BIN
+}
+
 # last_release prints the commit of the last release.
 last_release() {
 	local commit

@@ -14,8 +14,13 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/client"
+	"writ/base/model"
+	"writ/internal/api/auth"
+	"writ/internal/tools/adminclient"
 	accountv1 "writ/proto/writ/account/v1"
+	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
+	"writ/sharding/shardmap"
 )
 
 // connect returns a client of Writ's nodes, which lasts until ctx ends. Its tallies hold only the version.
@@ -25,11 +30,42 @@ func (c command) deposit() *accountv1.Deposit {
 	return &accountv1.Deposit{AmountMinor: 1 + c.effect().Sum, Currency: "EUR", Reference: string(c[commandHead:])}
 }
 
-// generatedCaller makes unary gRPC calls, each to a random node.
-type generatedCaller []writv1.EntityServiceClient
+// generatedCaller makes unary gRPC calls, each to the node that it returns for the account.
+type generatedCaller func(account int) writv1.EntityServiceClient
 
+// viaGRPC sends each call to a random node.
 func viaGRPC(ctx context.Context, r *run) (caller, error) {
-	var nodes generatedCaller
+	nodes, err := dialNodes(ctx, r)
+	return generatedCaller(func(int) writv1.EntityServiceClient { return nodes[rand.IntN(len(nodes))] }), err
+}
+
+// viaLeaders sends each call to the node that led its shard at the start.
+func viaLeaders(ctx context.Context, r *run) (caller, error) {
+	nodes, err := dialNodes(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	status, err := r.admin.Status(ctx, &nodev1.StatusRequest{})
+	if err != nil {
+		return nil, err
+	}
+	shards, err := shardmap.Of(status.GetMeta())
+	if err != nil {
+		return nil, err
+	}
+	leaders := make([]writv1.EntityServiceClient, r.entities)
+	for account := range leaders {
+		shard := shards.Locate(model.Ref{Tenant: auth.DefaultTenant, Kind: "account", ID: strconv.Itoa(account)})
+		i, err := memberIndex(adminclient.ShardOf(status, shard).GetLeader())
+		if err != nil {
+			return nil, err
+		}
+		leaders[account] = nodes[i]
+	}
+	return generatedCaller(func(account int) writv1.EntityServiceClient { return leaders[account] }), nil
+}
+
+func dialNodes(ctx context.Context, r *run) (nodes []writv1.EntityServiceClient, _ error) {
 	for _, address := range r.grpc {
 		conn, err := dial(ctx, address)
 		if err != nil {
@@ -49,12 +85,12 @@ func (g generatedCaller) execute(ctx context.Context, c command) (tally, error) 
 	if err != nil {
 		return tally{}, err
 	}
-	res, err := g[rand.IntN(len(g))].Submit(ctx, &writv1.SubmitRequest{Entity: accountRef(c.entity()), IdempotencyKey: c.name(), Command: packed})
+	res, err := g(c.entity()).Submit(ctx, &writv1.SubmitRequest{Entity: accountRef(c.entity()), IdempotencyKey: c.name(), Command: packed})
 	return tally{Count: int64(res.GetVersion())}, err
 }
 
 func (g generatedCaller) read(ctx context.Context, account int) (tally, error) {
-	res, err := g[rand.IntN(len(g))].Read(ctx, &writv1.ReadRequest{Entity: accountRef(account)})
+	res, err := g(account).Read(ctx, &writv1.ReadRequest{Entity: accountRef(account)})
 	return tally{Count: int64(res.GetVersion())}, err
 }
 

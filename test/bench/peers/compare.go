@@ -44,6 +44,7 @@ const (
 	onEtcd          = "service on etcd, three members"
 	onJetStream     = "service on JetStream, three replicas"
 	onRelease       = ", last release"
+	toLeaders       = ", calls to the leaders"
 	loneClient      = ", lone Go client"
 	oneHotEntity    = ", one hot entity"
 	fewEntities     = goClient + ", a thousand entities"
@@ -59,6 +60,7 @@ func comparison() []row {
 		{onRedis, peer("redis", startRedis)},
 		{onLog, peer("log", startLog)},
 		{writThree, called(3, viaGRPC)},
+		{writThree + toLeaders, called(3, viaLeaders)},
 		{writThree + goClient, called(3, viaGo)},
 		{writThree + httpClient, called(3, viaHTTP)},
 		{onReplicatedLog, peer("log", startReplicatedLog)},

@@ -50,8 +50,16 @@ func openEtcd(ctx context.Context, endpoints []string) (store, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, err = c.Get(ctx, "ready") // waits for a leader
-	return &etcdStore{c, make([]cached, entities), make([]cached, entities)}, err
+	if _, err = c.Get(ctx, "ready"); err != nil { // waits for a leader
+		return nil, err
+	}
+	for _, address := range endpoints {
+		if status, err := c.Status(ctx, address); err == nil && status.Leader == status.Header.MemberId {
+			c.SetEndpoints(address) // a follower would forward each write
+			return &etcdStore{c, make([]cached, entities), make([]cached, entities)}, nil
+		}
+	}
+	return nil, errors.New("no member of etcd says that it leads")
 }
 
 func at(key string, revision int64) etcd.Cmp {

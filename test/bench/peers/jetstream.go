@@ -40,22 +40,48 @@ func serveNATS(dir, address, member string, members []string) error {
 // jetStreamStore writes atomic batches to the streams "accounts" and "statements". Under
 // its name each has the subjects state.ENTITY and key.KEY; the first also has event.KEY.
 type jetStreamStore struct {
-	conn                 *nats.Conn
-	streams              [2]jetstream.Stream
+	streams              [2]stream
 	outbox               jetstream.Consumer
 	batches              atomic.Int64
 	accounts, statements []cached
 }
 
+// stream has a connection of its own to its leader, because another server would forward each message.
+type stream struct {
+	jetstream.Stream
+	conn *nats.Conn
+}
+
+func openStream(ctx context.Context, js jetstream.JetStream, name string, endpoints []string) (s stream, err error) {
+	if s.Stream, err = js.CreateStream(ctx, jetstream.StreamConfig{
+		Name: name, Subjects: []string{name + ".>"}, Replicas: len(endpoints), AllowAtomicPublish: true, MaxMsgsPerSubject: 1,
+	}); err != nil {
+		return s, err
+	}
+	leader, err := memberIndex(s.CachedInfo().Cluster.Leader)
+	if err != nil {
+		return s, err
+	}
+	if s.conn, err = nats.Connect(endpoints[leader]); err != nil {
+		return s, err
+	}
+	if js, err = jetstream.New(s.conn); err == nil {
+		s.Stream, err = js.Stream(ctx, name)
+	}
+	return s, err
+}
+
 func openJetStream(ctx context.Context, endpoints []string) (store, error) {
 	s := &jetStreamStore{accounts: make([]cached, entities), statements: make([]cached, entities)}
+	var conn *nats.Conn
 	if err := testutil.Poll(ctx, "connect to JetStream", func(context.Context) (err error) {
-		s.conn, err = nats.Connect(strings.Join(endpoints, ","))
+		conn, err = nats.Connect(strings.Join(endpoints, ","))
 		return err
 	}); err != nil {
 		return nil, err
 	}
-	js, err := jetstream.New(s.conn)
+	defer conn.Close()
+	js, err := jetstream.New(conn)
 	if err != nil {
 		return nil, err
 	}
@@ -63,9 +89,7 @@ func openJetStream(ctx context.Context, endpoints []string) (store, error) {
 		ctx, cancel := context.WithTimeout(ctx, time.Second) // without a leader nobody answers
 		defer cancel()
 		for i, name := range []string{"accounts", "statements"} {
-			if s.streams[i], err = js.CreateStream(ctx, jetstream.StreamConfig{
-				Name: name, Subjects: []string{name + ".>"}, Replicas: len(endpoints), AllowAtomicPublish: true, MaxMsgsPerSubject: 1,
-			}); err != nil {
+			if s.streams[i], err = openStream(ctx, js, name, endpoints); err != nil {
 				return err
 			}
 		}
@@ -82,19 +106,19 @@ func put(subject string, revision int64, data []byte) *nats.Msg {
 }
 
 // publish stores all messages or none, and returns the revision of the last.
-func (s *jetStreamStore) publish(ctx context.Context, batch ...*nats.Msg) (int64, error) {
+func (s *jetStreamStore) publish(ctx context.Context, to stream, batch ...*nats.Msg) (int64, error) {
 	id, last := strconv.FormatInt(s.batches.Add(1), 36), batch[len(batch)-1]
 	for i, m := range batch {
 		m.Header.Set("Nats-Batch-Id", id)
 		m.Header.Set("Nats-Batch-Sequence", strconv.Itoa(i+1))
 		if m != last {
-			if err := s.conn.PublishMsg(m); err != nil {
+			if err := to.conn.PublishMsg(m); err != nil {
 				return 0, err
 			}
 		}
 	}
 	last.Header.Set("Nats-Batch-Commit", "1")
-	reply, err := s.conn.RequestMsgWithContext(ctx, last)
+	reply, err := to.conn.RequestMsgWithContext(ctx, last)
 	if err != nil {
 		return 0, err
 	}
@@ -109,10 +133,10 @@ func (s *jetStreamStore) publish(ctx context.Context, batch ...*nats.Msg) (int64
 }
 
 // commit publishes again while the server says that a subject's last write is still under way.
-func (s *jetStreamStore) commit(ctx context.Context, batch ...*nats.Msg) (int64, error) {
+func (s *jetStreamStore) commit(ctx context.Context, to stream, batch ...*nats.Msg) (int64, error) {
 	const underWay = 10164
 	for {
-		revision, err := s.publish(ctx, batch...)
+		revision, err := s.publish(ctx, to, batch...)
 		if e, ok := errors.AsType[*jetstream.APIError](err); !ok || e.ErrorCode != underWay {
 			return revision, err
 		}
@@ -124,7 +148,7 @@ func (s *jetStreamStore) execute(ctx context.Context, c command) (tally, error) 
 	account.mu.Lock()
 	defer account.mu.Unlock()
 	next := account.plus(c.effect())
-	revision, refused := s.commit(ctx, put(key, 0, next.bytes()), put("accounts.event."+c.name(), 0, c),
+	revision, refused := s.commit(ctx, s.streams[0], put(key, 0, next.bytes()), put("accounts.event."+c.name(), 0, c),
 		put("accounts.state."+strconv.Itoa(c.entity()), account.revision, next.bytes()))
 	if refused == nil {
 		account.tally, account.revision = next, revision
@@ -167,7 +191,7 @@ func (s *jetStreamStore) apply(ctx context.Context, events []jetstream.Msg) erro
 	for _, e := range changed {
 		batch = append(batch, put("statements.state."+strconv.Itoa(e), s.statements[e].revision, s.statements[e].bytes()))
 	}
-	revision, err := s.commit(ctx, batch...)
+	revision, err := s.commit(ctx, s.streams[1], batch...)
 	if err != nil {
 		return err
 	}

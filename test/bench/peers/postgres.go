@@ -1,10 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -17,8 +19,8 @@ import (
 )
 
 func startPostgres(r *run) ([]string, error) {
-	bin := "" // by PATH, unless it is where Debian keeps it
-	if found, _ := filepath.Glob("/usr/lib/postgresql/*/bin"); len(found) > 0 {
+	bin := "" // by PATH, unless it is named, or is where Debian keeps it
+	if found, _ := filepath.Glob(cmp.Or(os.Getenv("WRIT_POSTGRES_BIN"), "/usr/lib/postgresql/*/bin")); len(found) > 0 {
 		bin = slices.Max(found)
 	}
 	tool := func(name string, args ...string) process.Command {

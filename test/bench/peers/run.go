@@ -83,10 +83,18 @@ func startThree(role string) func(*run) ([]string, error) {
 		members := []string{r.addressOn(0), r.addressOn(1), r.addressOn(2)}
 		for i, member := range members {
 			endpoints = append(endpoints, r.addressOn(i))
-			err = errors.Join(err, r.startChild(r.on(i), append([]string{role, filepath.Join(r.dir, fmt.Sprint("n", i)), endpoints[i], member}, members...)...))
+			err = errors.Join(err, r.startChild(r.on(i), append([]string{role, filepath.Join(r.dir, fmt.Sprint("n", i+1)), endpoints[i], member}, members...)...))
 		}
 		return endpoints, err
 	}
+}
+
+// memberIndex returns the position of a node of Writ or of a member of a peer, whose names count from "n1".
+func memberIndex(name string) (i int, err error) {
+	if _, err = fmt.Sscanf(name, "n%d", &i); err != nil {
+		return 0, fmt.Errorf("the leader %q: %w", name, err)
+	}
+	return i - 1, nil
 }
 
 func (r *run) stop() {

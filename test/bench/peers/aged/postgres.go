@@ -1,9 +1,11 @@
 package aged
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -19,7 +21,7 @@ import (
 type postgres struct{ *cluster }
 
 func postgresTool(name string) string {
-	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin") // where Debian keeps them
+	found, _ := filepath.Glob(cmp.Or(os.Getenv("WRIT_POSTGRES_BIN"), "/usr/lib/postgresql/*/bin")) // where Debian keeps them
 	if len(found) == 0 {
 		return name
 	}
