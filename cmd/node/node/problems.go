@@ -9,6 +9,7 @@ import (
 
 	"writ/base/problem"
 	"writ/base/task"
+	"writ/internal/node/localnode"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -20,12 +21,10 @@ const (
 )
 
 // problems collects the problems of the components that background.Watcher does not observe itself.
-func (n *Node) problems() []*writv1.Problem {
+func (n *Node) problems(p *localnode.Parts) []*writv1.Problem {
 	list := slices.Concat(n.entities.Problems(n.cfg.ID), n.sources.Problems(n.cfg.ID, n.ledState), n.jobs.Problems(), n.appProblems(), n.admin.Refusals.Problems())
-	if p := n.local.Parts(); p != nil {
-		workers := n.workers.Problems()
-		list = slices.Concat(list, n.withoutWaitsFor(workers, p.Runtime.Problems()), workers, n.sinks.Problems())
-	}
+	workers := n.workers.Problems()
+	list = slices.Concat(list, n.withoutWaitsFor(workers, p.Runtime.Problems()), workers, n.sinks.Problems())
 	// The gate fills up behind any other bottleneck, and the first report of an overloaded node counts.
 	list = slices.Concat(list, n.lists.Problems(n.cfg.ID), n.server.Problems(n.cfg.ID))
 	if waited := n.metrics.OldestCommit(); waited > slowCommit {

@@ -11,6 +11,7 @@ import (
 	"writ/actors/sink"
 	"writ/base/metastate"
 	"writ/base/problem"
+	"writ/internal/node/localnode"
 	"writ/internal/services/guarantee"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -25,7 +26,7 @@ const (
 )
 
 // nodeProblems lists this node's slowness and caps, the nodes that are down, and mixed builds.
-func (w *Watcher) nodeProblems(state *nodev1.MetaState) (list []*writv1.Problem) {
+func (w *Watcher) nodeProblems(p *localnode.Parts, state *nodev1.MetaState) (list []*writv1.Problem) {
 	n, here := w.node, &writv1.Subject{Node: w.node.ID}
 	s := n.Slowness.Status()
 	if s.Cause != "" {
@@ -45,7 +46,7 @@ func (w *Watcher) nodeProblems(state *nodev1.MetaState) (list []*writv1.Problem)
 	if reason := n.StaleSeeds(""); reason != "" {
 		list = append(list, problem.New(problem.SeedsStale, here, "none of its seeds leads to a member: %s. Name current nodes in its --join, and restart it", reason))
 	}
-	list = slices.Concat(list, w.copyProblems(), w.upkeepProblems())
+	list = slices.Concat(list, w.copyProblems(p), w.upkeepProblems(p))
 	nodesByBuild := map[string][]string{}
 	for _, name := range slices.Sorted(maps.Keys(state.GetNodes())) {
 		switch m, _ := n.Gossip.Lookup(name); {
@@ -67,11 +68,7 @@ func (w *Watcher) nodeProblems(state *nodev1.MetaState) (list []*writv1.Problem)
 }
 
 // upkeepProblems lists this node's shard files that cannot be merged or converted.
-func (w *Watcher) upkeepProblems() (list []*writv1.Problem) {
-	p := w.node.Parts()
-	if p == nil {
-		return nil
-	}
+func (w *Watcher) upkeepProblems(p *localnode.Parts) (list []*writv1.Problem) {
 	for _, r := range p.Host.Replicas() {
 		if err := r.Upkeep(); err != nil {
 			subject := &writv1.Subject{Node: w.node.ID, Shard: new(r.Shard())}

@@ -8,6 +8,7 @@ import (
 
 	"writ/base/metastate"
 	"writ/internal/node/localnode"
+	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -27,9 +28,8 @@ type Backlog func(ctx context.Context, shard uint32, through int64) (string, err
 // ReleaseTimers lets timers fire again after an operator has resumed a restored cluster. It first waits until
 // the sources have read their backlog, and then until all events emitted up to that moment have been
 // delivered. It acts only while this node leads the meta group, and returns when the timers are released or
-// the context ends. Call it only after n.Parts has become non-nil.
-func ReleaseTimers(ctx context.Context, n *localnode.Node, backlog Backlog) {
-	meta := n.Parts().Meta
+// the context ends.
+func ReleaseTimers(ctx context.Context, n *localnode.Node, meta *replica.Meta, backlog Backlog) {
 	tick := time.NewTicker(catchUpInterval)
 	defer tick.Stop()
 	var through int64 // the time at which all sources were found to have caught up

@@ -55,16 +55,13 @@ func (s *Survey) ParkedLanes(sink string) (unknown, refused uint64) {
 	return unknown, refused
 }
 
-// runSurveys surveys the shards once per second until ctx ends, or less often if that takes long.
-func (w *Watcher) runSurveys(ctx context.Context) {
+// RunSurveys surveys the shards once per second until ctx ends, or less often if that takes long. It runs apart from
+// [Watcher.Run], because a disk that hangs blocks it.
+func (w *Watcher) RunSurveys(ctx context.Context, p *localnode.Parts) {
 	oldest := oldestSearch{tasks: w.node.Tasks}
 	backlogs := backlogScans{}
 	var scans map[uint32]*timerScan
 	for rest := watchEvery; syncutil.Sleep(ctx, rest); {
-		p := w.node.Parts()
-		if p == nil {
-			continue
-		}
 		stores, outboxes := map[uint32]*persistence.Store{}, map[uint32]outbox{}
 		for _, r := range p.Host.Replicas() {
 			if store := r.Store(); store != nil && r.Leadership() != nil {
@@ -103,7 +100,7 @@ func (w *Watcher) runSurveys(ctx context.Context) {
 		if w.node.Sinks.Any() {
 			s.Waiting = backlogs.advance(stores, w.node.Sinks.MayBe)
 		}
-		s.problems = append(s.problems, w.node.Problems()...)
+		s.problems = append(s.problems, w.node.Problems(p)...)
 		s.possibleLosses = readPossibleLosses(w.node.Dir)
 		w.survey.Store(s)
 		scans = next

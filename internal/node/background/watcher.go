@@ -26,7 +26,7 @@ type WatcherConfig struct {
 	// Window and RetryHorizon are this node's settings, which may differ from the cluster's contract.
 	Window, RetryHorizon time.Duration
 	// Problems returns the problems of the components that the watcher does not know. It may read a store.
-	Problems func() []*writv1.Problem
+	Problems func(*localnode.Parts) []*writv1.Problem
 }
 
 // Watcher evaluates the preconditions of the exactly-once guarantee and lists the node's problems, once per
@@ -44,7 +44,7 @@ type Watcher struct {
 // watchEvery is the time between two evaluations.
 const watchEvery = time.Second
 
-// NewWatcher returns a watcher. Call Run to keep its view current.
+// NewWatcher returns a watcher. Call Run to keep its view current, and RunSurveys once the node has its parts.
 func NewWatcher(n WatcherConfig) *Watcher {
 	w := &Watcher{node: n, judge: guarantee.NewJudge(n.ID, n.Log)}
 	w.last.Store(&writv1.Guarantee{})
@@ -55,9 +55,6 @@ func NewWatcher(n WatcherConfig) *Watcher {
 // Run evaluates the preconditions of the exactly-once guarantee once per second, until the context ends. It
 // calls the given function after each evaluation.
 func (w *Watcher) Run(ctx context.Context, after func()) {
-	var surveying sync.WaitGroup
-	defer surveying.Wait()
-	surveying.Go(func() { w.runSurveys(ctx) }) // separately, because a disk that hangs blocks it
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()
 	for {
@@ -90,15 +87,10 @@ func (w *Watcher) check(now time.Time) {
 	w.checking.Lock()
 	defer w.checking.Unlock()
 	w.last.Store(w.judge.View(w.observe(), now))
-	w.countLeaderships()
 }
 
 // countLeaderships tells the scheduler which part of its replicas the node leads.
-func (w *Watcher) countLeaderships() {
-	p := w.node.Parts()
-	if p == nil {
-		return
-	}
+func (w *Watcher) countLeaderships(p *localnode.Parts) {
 	replicas := p.Host.Replicas()
 	led := 0
 	for _, r := range replicas {
@@ -121,6 +113,7 @@ func (w *Watcher) observe() guarantee.Observation {
 		o.Meta = "this node has not joined its cluster yet"
 		return o
 	}
+	w.countLeaderships(p)
 	if n.DiskCap.Reached() {
 		o.DiskCap = fmt.Sprintf("it uses %d MiB of its cap of %d MiB (--disk-max-mb), and refuses commands that need more", n.DiskCap.Used()>>20, n.DiskCap.Max>>20)
 	}
@@ -137,7 +130,7 @@ func (w *Watcher) observe() guarantee.Observation {
 		o.Drift, o.Windows = guarantee.Drift(o.Contract, n.Window, n.RetryHorizon), guarantee.Windows(o.Contract, n.Registry)
 	}
 	o.Replicate, o.State = guarantee.WantedReplicas(state), state
-	o.Others = slices.Concat(w.nodeProblems(state), metaProblems(state, n.Clocks.ClusterTime()), w.sinkProblems(o.Sinks), w.Survey().problems)
+	o.Others = slices.Concat(w.nodeProblems(p, state), metaProblems(state, n.Clocks.ClusterTime()), w.sinkProblems(o.Sinks), w.Survey().problems)
 	for _, place := range n.Placements(state) {
 		s := observeShard(n.Node, p, place.GetShard())
 		o.Shards, o.Others = append(o.Shards, s), append(o.Others, lagProblems(s)...)

@@ -76,11 +76,7 @@ func (p *Parts) refuseAt(c *system.Cap) error {
 // StoredBytes returns the size of the data in all local shards: the bytes in use in their files, plus the
 // changes that are not flushed yet. At the cap, it also has obsolete data merged, whose size is only an estimate.
 func (n *Node) StoredBytes(atCap bool) (sum uint64) {
-	p := n.Parts()
-	if p == nil {
-		return 0
-	}
-	for _, r := range p.Host.Replicas() {
+	for _, r := range n.Replicas() {
 		if store := r.Store(); store != nil && store.Seal() == nil { // a sealed shard's data is counted in its children
 			if atCap {
 				store.Reclaim()

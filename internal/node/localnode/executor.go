@@ -18,11 +18,7 @@ import (
 // Searchable returns this node's replica of a shard for queries such as lists and counts. It returns the zero
 // value if the replica cannot answer them.
 func (n *Node) Searchable(shard uint32) (none query.Replica) {
-	p := n.Parts()
-	if p == nil {
-		return none
-	}
-	r := p.Host.Replica(shard)
+	r := n.replica(shard)
 	if r == nil || n.Table.Sealed(shard) || n.Schemas.Reason() != "" {
 		return none
 	}

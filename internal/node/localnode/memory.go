@@ -7,9 +7,7 @@ const minFlushBytes = 256 << 10
 // MeasureMemory resizes the caches to fit the memory budget, and returns the number of bytes that count
 // against the budget.
 func (n *Node) MeasureMemory(bool) uint64 {
-	if p := n.Parts(); p != nil {
-		n.stores.Store(int64(len(p.Host.Replicas())))
-	}
+	n.stores.Store(int64(len(n.Replicas())))
 	return n.Memory.Measure()
 }
 
@@ -35,11 +33,9 @@ func (n *Node) Stores() int { return int(max(1, n.stores.Load())) }
 
 // StoreBytes estimates the heap that all stores hold.
 func (n *Node) StoreBytes() (sum int64) {
-	if p := n.Parts(); p != nil {
-		for _, r := range p.Host.Replicas() {
-			if store := r.Store(); store != nil {
-				sum += store.MemoryBytes()
-			}
+	for _, r := range n.Replicas() {
+		if store := r.Store(); store != nil {
+			sum += store.MemoryBytes()
 		}
 	}
 	return sum

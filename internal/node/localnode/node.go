@@ -106,14 +106,22 @@ func (n *Node) Replicas() []*replica.Replica {
 	return nil
 }
 
+// replica returns this node's open replica of a shard, or nil.
+func (n *Node) replica(shard uint32) *replica.Replica {
+	if p := n.Parts(); p != nil {
+		return p.Host.Replica(shard)
+	}
+	return nil
+}
+
 // Leads reports whether this node leads the shard of an entity. It returns false while package schemaguard
 // keeps the node from serving, which it does if the binary would misread stored data.
 func (n *Node) Leads(ref model.Ref) bool {
-	p, shards := n.Parts(), n.Table.Map()
-	if p == nil || shards.Len() == 0 || !n.Schemas.Admitted() {
+	shards := n.Table.Map()
+	if shards.Len() == 0 || !n.Schemas.Admitted() {
 		return false
 	}
-	r := p.Host.Replica(shards.Locate(ref))
+	r := n.replica(shards.Locate(ref))
 	return r != nil && r.Leadership() != nil
 }
 

@@ -201,11 +201,7 @@ func (r *Replicas) closeActor(shard uint32) {
 
 // outOfService reports whether the local replica of a shard has failed, or is suspended or quarantined.
 func (n *Node) outOfService(shard uint32) bool {
-	p := n.Parts()
-	if p == nil {
-		return false
-	}
-	r := p.Host.Replica(shard)
+	r := n.replica(shard)
 	return r != nil && r.OutOfService()
 }
 

@@ -51,11 +51,7 @@ func (r *Replicas) OpenChild(c replica.ShardConfig) {
 
 // sealedHere reports whether the local replica of a shard has applied its seal.
 func (n *Node) sealedHere(shard uint32) bool {
-	p := n.Parts()
-	if p == nil {
-		return false
-	}
-	r := p.Host.Replica(shard)
+	r := n.replica(shard)
 	return r != nil && r.Store() != nil && r.Store().Seal() != nil
 }
 
@@ -105,13 +101,12 @@ func (n *Node) Placements(state *nodev1.MetaState) []*nodev1.ShardPlacement {
 // MissingChild explains why this node has no replica of a shard, if the shard is a child of an unfinished
 // split and the node has yet to create that replica. It returns "" in all other cases.
 func (n *Node) MissingChild(shard uint32) string {
-	p := n.Parts()
-	if p == nil || n.Table.Placed(shard) || p.Host.Replica(shard) != nil || !slices.Contains(n.Table.Replicas(shard), n.ID) {
+	if n.Table.Placed(shard) || n.replica(shard) != nil || !slices.Contains(n.Table.Replicas(shard), n.ID) {
 		return ""
 	}
 	parent, _ := n.Table.Map().Tree().Parent(shard)
 	reason := fmt.Sprintf("shard %d has split, and this node has not created its replica of this child yet", parent)
-	if r := p.Host.Replica(parent); r != nil && r.SplitStatus().Problem != "" {
+	if r := n.replica(parent); r != nil && r.SplitStatus().Problem != "" {
 		reason += ": " + r.SplitStatus().Problem
 	}
 	return reason
