@@ -9,14 +9,18 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"writ/actors/account"
 	"writ/actors/client"
 	"writ/actors/entity"
+	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
+	"writ/internal/api/auth"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
+	sourcev1 "writ/proto/writ/source/v1"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
@@ -96,4 +100,70 @@ func testLargestEventIsShownThroughAnyNode(t *testing.T) {
 			t.Errorf("through %s: %d rows, %v", name, len(rows), err)
 		}
 	}
+}
+
+// A node that waits for its cluster has no replicas yet. It must refuse what needs them, and survive everything else.
+func TestEveryMethodBeforeFormation(t *testing.T) { virtual.Test(t, testEveryMethodBeforeFormation) }
+
+func testEveryMethodBeforeFormation(t *testing.T) {
+	c := &testCluster{t: t, dir: t.TempDir(), names: []string{"n1", "n2", "n3"}, nodes: map[string]*node.Node{}}
+	t.Cleanup(c.stop)
+	c.nodes["n1"] = testnode.Start(t, c.config("n1"))
+	for name, err := range callOperatorsMethods(t, c.nodes["n1"]) {
+		place, text := auth.MethodOf(name).Place, status.Convert(err).Message()
+		if strings.Contains(text, "internal error") || place != auth.AnyNode && place != auth.NamedNode && !strings.Contains(text, "not formed yet") {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+// Each request must have the fields that its method's place needs. Two of the nodes forward it.
+func TestEveryMethodThroughEveryNode(t *testing.T) { virtual.Test(t, testEveryMethodThroughEveryNode) }
+
+func testEveryMethodThroughEveryNode(t *testing.T) {
+	c := newCluster(t, 3, func(cfg *node.Config) { cfg.Shards = 1 })
+	c.settle()
+	var first map[string]error
+	for _, through := range c.names {
+		results := callOperatorsMethods(t, c.nodes[through])
+		if first == nil {
+			first = results
+		}
+		for name, err := range results {
+			forwarded := auth.MethodOf(name).Place != auth.AnyNode && auth.MethodOf(name).Place != auth.AnyMember
+			if strings.Contains(fmt.Sprint(err), "internal error") || forwarded && status.Code(err) != status.Code(first[name]) {
+				t.Errorf("%s through %s: %v, but through n1: %v", name, through, err, first[name])
+			}
+		}
+	}
+}
+
+// callOperatorsMethods sends an empty request to each method that is neither for clients nor a shared stream.
+func callOperatorsMethods(t *testing.T, n *node.Node) map[string]error {
+	conn, err := virtual.DialGRPC(n.Addresses().GRPC)
+	noError(t, err)
+	defer func() { _ = conn.Close() }()
+	results := map[string]error{}
+	for _, service := range []grpc.ServiceDesc{
+		nodev1.AdminService_ServiceDesc, nodev1.BackupService_ServiceDesc, nodev1.SecurityService_ServiceDesc, nodev1.MonitorService_ServiceDesc,
+		nodev1.JobService_ServiceDesc, nodev1.TenantService_ServiceDesc, nodev1.NodeService_ServiceDesc, sourcev1.SourceService_ServiceDesc,
+	} {
+		var methods []string
+		for _, m := range service.Methods {
+			methods = append(methods, m.MethodName)
+		}
+		for _, s := range service.Streams {
+			methods = append(methods, s.StreamName)
+		}
+		for _, method := range methods {
+			name := "/" + service.ServiceName + "/" + method
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+			stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, name)
+			noError(t, err)
+			_ = stream.SendMsg(&emptypb.Empty{}) // RecvMsg reports why it has failed
+			results[name] = stream.RecvMsg(&emptypb.Empty{})
+			cancel()
+		}
+	}
+	return results
 }

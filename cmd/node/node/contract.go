@@ -56,7 +56,7 @@ func (n *Node) checkStart() {
 	if !ready || contract == nil || shards == 0 || n.agreed.Load() {
 		return
 	}
-	n.admin.SyncApps(p)
+	n.admin.SyncApps()
 	// Ignore an invalid contract while this node cannot load one of the deployed apps. The contract may name
 	// that app's kinds, which are then missing from the registry, and the node must still serve its other
 	// kinds.

@@ -317,7 +317,7 @@ func (n *Node) openGateway() (err error) {
 		return err
 	}
 	if n.server, err = gateway.NewServer(gateway.ServerConfig{
-		Position: n.local.Position, Resumed: n.local.Resumed,
+		Position: n.local.Position, Resumed: n.local.Resumed, Dispatch: n.admin.Interceptors(),
 		Entity: n.entities, Node: nodes, Mesh: n.local.Mesh, Observe: n.metrics.ObserveGRPC, Credentials: n.keys.Credentials, Secret: n.keys.Secret, AuditLog: n.auditLog, Limits: limits, Logger: n.log,
 	}); err != nil {
 		return err

@@ -2,5 +2,6 @@
 //
 // [Credentials] turn a bearer token into an [Identity]. The token is either static and listed in the token table, or a
 // JSON Web Token that matches a rule in the issuers file. permissions.go lists the [Permission] that each gRPC method
-// needs, and nobody may call a method that is not listed. Nodes identify themselves to each other with a [NodeSecret].
+// needs and the [Place] where it runs. Nobody may call a method that is not listed. Nodes identify themselves to each
+// other with a [NodeSecret].
 package auth

@@ -142,7 +142,7 @@ func visible(m protoreflect.Message, found map[string]bool) {
 func TestOperateSeesOnlyReviewedFields(t *testing.T) {
 	t.Parallel()
 	id, viewer, found := identityOf(t, `{"tenant": "a", "may": ["operate"]}`), identityOf(t, `{"tenant": "a", "may": ["view"]}`), map[string]bool{}
-	for method := range permissions {
+	for method := range methods {
 		if id.AllowMethod(method, nil) != nil {
 			continue
 		}

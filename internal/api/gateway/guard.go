@@ -77,7 +77,7 @@ func (g guard) caller(ctx context.Context, method string, identify func(context.
 	if permission == auth.Anybody {
 		return gate.Owner{}, nil
 	}
-	if permission == auth.Nodes {
+	if permission == auth.Nodes || g.forwarded(ctx) { // all operators share a forwarding node's connection
 		return gate.Owner{Node: true}, g.node(ctx)
 	}
 	id, err := identify(ctx)
@@ -227,8 +227,11 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 }
 
 // audits reports whether this node records a call. It does not if another node has passed the call on.
-func (g guard) audits(ctx context.Context) bool {
-	return g.audit != nil && (len(metadata.ValueFromIncomingContext(ctx, rpc.HopHeader)) == 0 || g.node(ctx) != nil)
+func (g guard) audits(ctx context.Context) bool { return g.audit != nil && !g.forwarded(ctx) }
+
+// forwarded reports whether another node of this cluster has passed a call on.
+func (g guard) forwarded(ctx context.Context) bool {
+	return len(metadata.ValueFromIncomingContext(ctx, rpc.HopHeader)) > 0 && g.node(ctx) == nil
 }
 
 // auditRead records an admin call that has read the contents of another tenant's entity, or any failures of user code.

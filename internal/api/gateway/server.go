@@ -52,6 +52,8 @@ type ServerConfig struct {
 	AuditLog AuditLog
 	Limits   rpc.Limits
 	Logger   *slog.Logger
+	// Dispatch holds the interceptors that take an authorized call to the node where it runs.
+	Dispatch []grpc.ServerOption
 	// Observe may be nil.
 	Observe Observer
 	// Position returns the cluster's epoch, which each restore increases, and its lineage: the id of the
@@ -84,7 +86,7 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	cfg.Entity.stopping, cfg.Entity.observe = stopping, cfg.Observe
 	cfg.Node.gate.ShareRetries(cfg.Entity.gate)
 	s := &Server{
-		grpc:         grpc.NewServer(slices.Concat(cfg.Observe.options(), options(cfg), epochFence{cfg.Position, cfg.Resumed}.options())...),
+		grpc:         grpc.NewServer(slices.Concat(cfg.Observe.options(), options(cfg), epochFence{cfg.Position, cfg.Resumed}.options(), cfg.Dispatch)...),
 		health:       health.NewServer(),
 		connections:  cfg.Entity.NewConnections(),
 		clients:      cfg.Entity.gate,

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
@@ -53,7 +54,8 @@ const (
 	control
 	searches
 	backups
-	tunnels // for connections that the peer relays to a third node; this traffic never uses a tunnel itself
+	operations // admin operations that this node forwards
+	tunnels    // for connections that the peer relays to a third node; this traffic never uses a tunnel itself
 )
 
 // PoolConfig says how to connect to other nodes.
@@ -101,6 +103,12 @@ type link struct {
 	stream  *forwardStream // used only for commands and reads
 	users   int            // guarded by Pool.mu
 	retired bool
+}
+
+// awaitsRedial reports whether a link for operators' calls has failed. Such calls are not retried, so they must not find
+// a node unreachable that has restarted since the last dial.
+func (l *link) awaitsRedial(t traffic) bool {
+	return (t == operations || t == backups) && l.conn.GetState() == connectivity.TransientFailure
 }
 
 func (l *link) close() error {
@@ -205,8 +213,8 @@ func (p *Pool) acquire(node string, t traffic) (*link, error) {
 }
 
 // use returns the link (connection) for the given key, and increments the link's count of users. If the
-// existing link leads to a different address, it is replaced with a new one. The result "old" is the replaced
-// link if no call is using it, and the caller must then close it.
+// existing link leads to a different address or awaits its redial, it is replaced with a new one. The result "old" is
+// the replaced link if no call is using it, and the caller must then close it.
 func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -214,7 +222,7 @@ func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
 		return nil, nil, errors.New("the node is shutting down")
 	}
 	l = p.links[key]
-	if l != nil && l.address != address {
+	if l != nil && (l.address != address || l.awaitsRedial(key.traffic)) {
 		l.retired = true
 		if l.users == 0 {
 			old = l
@@ -238,13 +246,6 @@ func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
 	return l, old, nil
 }
 
-// Connect returns a new connection outside the pool. It dials at its first call, and the caller must close
-// it. Forwarded admin calls need such a connection because they are not retried: after a node has restarted,
-// a pooled connection to it keeps failing until its next redial.
-func (p *Pool) Connect(address string) (*grpc.ClientConn, error) {
-	return p.connect(address, p.open)
-}
-
 func (p *Pool) connect(address string, open rpc.DialFunc) (*grpc.ClientConn, error) {
 	patience := &rpc.Patience{Wait: connectWait}
 	redial := backoff.Config{BaseDelay: minRedialDelay, Multiplier: redialFactor, Jitter: redialJitter, MaxDelay: maxRedialDelay}
@@ -258,10 +259,14 @@ func Pings(idle bool) grpc.DialOption {
 	return grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingInterval, Timeout: pingTimeout, PermitWithoutStream: idle})
 }
 
-// Backups returns the connection for forwarding backup calls to a node. The caller must call release
-// afterwards.
-func (p *Pool) Backups(node string) (conn *grpc.ClientConn, release func(), err error) {
-	l, err := p.acquire(node, backups)
+// ForOperator returns the connection for forwarding a call that needs an operator's permission. Backups have their own,
+// so that a copy delays no other call. The caller must call release afterwards.
+func (p *Pool) ForOperator(node string, permission auth.Permission) (conn *grpc.ClientConn, release func(), err error) {
+	class := operations
+	if permission == auth.ManageBackups {
+		class = backups
+	}
+	l, err := p.acquire(node, class)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -15,6 +15,7 @@ import (
 
 	"writ/base/rpc"
 	"writ/base/socket"
+	"writ/internal/api/auth"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/helpers/virtual"
 )
@@ -74,10 +75,11 @@ func TestPassedOnCallsEndWithTheMachine(t *testing.T) {
 				nodev1.RegisterAdminServiceServer(server, n)
 				go func() { _ = server.Serve(listener) }()
 				defer server.Stop()
-				pool, err := NewPool(PoolConfig{Addresses: struct{ Addresses }{}, Limits: rpc.DefaultLimits()})
+				pool, err := NewPool(PoolConfig{Addresses: addressBook{"n2": "n2:7400"}, Limits: rpc.DefaultLimits()})
 				if err != nil {
 					t.Fatal(err)
 				}
+				defer func() { _ = pool.Close() }()
 				pool.open = func(ctx context.Context, _ string) (net.Conn, error) {
 					if dead.Load() {
 						<-ctx.Done()
@@ -86,11 +88,11 @@ func TestPassedOnCallsEndWithTheMachine(t *testing.T) {
 					conn, err := listener.DialContext(ctx)
 					return deadConn{conn, &dead}, err
 				}
-				conn, err := pool.Connect("n2:7400")
+				conn, release, err := pool.ForOperator("n2", auth.Audit)
 				if err != nil {
 					t.Fatal(err)
 				}
-				defer func() { _ = conn.Close() }()
+				defer release()
 				began := time.Now()
 				go func() {
 					<-n.asked
@@ -106,6 +108,43 @@ func TestPassedOnCallsEndWithTheMachine(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Operators' calls share a connection. They are not retried, so the first one after a node's restart must reach it.
+func TestOperatorsCallReachesARestartedNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		listener, server := bufconn.Listen(1<<16), grpc.NewServer()
+		go func() { _ = server.Serve(listener) }()
+		defer server.Stop()
+		pool, err := NewPool(PoolConfig{Addresses: addressBook{"n2": "n2:7400"}, Limits: rpc.DefaultLimits()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = pool.Close() }()
+		var connections atomic.Int32
+		var up atomic.Bool
+		pool.open = func(ctx context.Context, _ string) (net.Conn, error) {
+			if !up.Load() {
+				return nil, net.ErrClosed
+			}
+			connections.Add(1)
+			return listener.DialContext(ctx)
+		}
+		for i, want := range []codes.Code{codes.Unavailable, codes.Unimplemented, codes.Unimplemented} {
+			up.Store(i > 0)
+			conn, release, err := pool.ForOperator("n2", auth.View)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, err := nodev1.NewAdminServiceClient(conn).Status(t.Context(), &nodev1.StatusRequest{}); status.Code(err) != want {
+				t.Errorf("call %d: %v, want %v", i, err, want)
+			}
+			release()
+		}
+		if n := connections.Load(); n != 1 {
+			t.Errorf("the calls have opened %d connections", n)
+		}
+	})
 }
 
 // A node with such a link still wins elections, so its shards are available only if it can be called.

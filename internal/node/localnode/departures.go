@@ -101,9 +101,9 @@ func (d *departures) status(node string) (stopping, justBack bool) {
 // HoldForStop notes that another node is stopping, and returns this node's attempts. No others will begin in the shards
 // that the answer names as held, until that node or another replica is back. The answer also names the shards whose replicas
 // this node has yet to open, so that the other one keeps voting meanwhile.
-func (n *Node) HoldForStop(ctx context.Context, node string) (*nodev1.OwnAttemptsResponse, error) {
-	p := n.Parts()
-	if p == nil || n.Table.Map().Len() == 0 {
+func (p *Parts) HoldForStop(ctx context.Context, node string) (*nodev1.OwnAttemptsResponse, error) {
+	n := p.node
+	if n.Table.Map().Len() == 0 {
 		return nil, model.Errorf(model.NotExecuted, "node %s is starting", n.ID)
 	}
 	if p.Meta.State().GetNodes()[node] == nil {

@@ -11,22 +11,19 @@ import (
 	"writ/actors/apps/schema"
 	"writ/base/disk"
 	"writ/base/format"
-	"writ/base/model"
-	"writ/base/rpc"
 	"writ/base/system"
 	"writ/base/zones"
 	"writ/internal/node/localnode"
-	"writ/persistence"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/cluster"
 	"writ/sharding/membership"
 )
 
-// admin implements AdminService. Any node accepts a call, and forwards it to a shard's leader if necessary.
+// admin implements AdminService.
 type admin struct {
 	nodev1.UnimplementedAdminServiceServer
-	node *Server
+	*member
 }
 
 const (
@@ -66,29 +63,28 @@ func (a *admin) Status(ctx context.Context, req *nodev1.StatusRequest) (*nodev1.
 	}
 	if req.GetStopNode() != "" {
 		var err error
-		if res.StopCheck, err = n.checkStop(ctx, req.GetStopNode(), ""); err != nil {
-			return nil, rpc.ToStatus(err)
+		if res.StopCheck, err = a.checkStop(ctx, req.GetStopNode(), ""); err != nil {
+			return nil, err
 		}
 	}
-	p := n.Parts()
-	if p == nil {
+	if n.Parts() == nil {
 		return res, nil
 	}
-	res.Meta, res.MetaLeader, res.Security = withoutBulk(p.Meta.State()), p.Meta.Leader(), n.KeyWatch.Remarks()
-	voters, learners := p.Meta.Members()
+	res.Meta, res.MetaLeader, res.Security = withoutBulk(a.Meta.State()), a.Meta.Leader(), n.KeyWatch.Remarks()
+	voters, learners := a.Meta.Members()
 	res.MetaVoters, res.MetaLearners = localnode.ServerNodes(voters), localnode.ServerNodes(learners)
 	for _, placed := range res.GetMeta().GetShards() {
-		res.Shards = append(res.Shards, a.shardStatus(p, placed.GetShard()))
+		res.Shards = append(res.Shards, a.shardStatus(placed.GetShard()))
 	}
 	for _, place := range n.Placements(res.GetMeta()) {
 		if !slices.Contains(res.GetMeta().GetShards(), place) {
-			res.Children = append(res.Children, a.shardStatus(p, place.GetShard()))
+			res.Children = append(res.Children, a.shardStatus(place.GetShard()))
 		}
 	}
 	var links sync.WaitGroup
 	defer links.Wait()
 	if req.GetLinks() {
-		links.Go(func() { n.addProblems(ctx, p, res) })
+		links.Go(func() { n.addProblems(ctx, res) })
 	}
 	if req.GetWithoutNode() != "" {
 		links.Go(func() { res.StaleSeeds = n.staleSeedsWithout(ctx, req.GetWithoutNode()) })
@@ -102,29 +98,27 @@ func (a *admin) Status(ctx context.Context, req *nodev1.StatusRequest) (*nodev1.
 
 // ReserveStop implements AdminService.
 func (a *admin) ReserveStop(ctx context.Context, req *nodev1.ReserveStopRequest) (*nodev1.ReserveStopResponse, error) {
-	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.ReserveStop, func(p *localnode.Parts) (*nodev1.ReserveStopResponse, error) {
-		check, err := cluster.ReserveStop(ctx, p.Meta, req, a.node.Clocks.ClusterTime, func() (*nodev1.StopCheck, error) {
-			return a.node.checkStop(ctx, req.GetNode(), req.GetHolder())
-		})
-		return &nodev1.ReserveStopResponse{Check: check}, err
+	check, err := cluster.ReserveStop(ctx, a.Meta, req, a.node.Clocks.ClusterTime, func() (*nodev1.StopCheck, error) {
+		return a.checkStop(ctx, req.GetNode(), req.GetHolder())
 	})
+	return &nodev1.ReserveStopResponse{Check: check}, err
 }
 
 // checkStop reports whether a node can stop now. The holder is "" unless the caller wants a reservation.
-func (s *Server) checkStop(ctx context.Context, node, holder string) (*nodev1.StopCheck, error) {
-	p := s.Parts()
-	if p == nil || s.Table.Map().Len() == 0 {
-		return nil, s.ErrNotFormed()
+func (a *admin) checkStop(ctx context.Context, node, holder string) (*nodev1.StopCheck, error) {
+	s := a.node
+	if err := s.checkShardsKnown(); err != nil {
+		return nil, err
 	}
-	if ok, reason := p.Meta.Ready(); !ok {
+	if ok, reason := a.Meta.Ready(); !ok {
 		return &nodev1.StopCheck{Node: node, Reasons: []string{"node " + s.ID + " is not in step with the meta group: " + reason}}, nil
 	}
-	if reason := cluster.StopReserved(p.Meta.State(), node, holder, s.Clocks.ClusterTime()); reason != "" {
+	if reason := cluster.StopReserved(a.Meta.State(), node, holder, s.Clocks.ClusterTime()); reason != "" {
 		return &nodev1.StopCheck{Node: node, Reasons: []string{reason}}, nil
 	}
-	voters, learners := p.Meta.Members()
+	voters, learners := a.Meta.Members()
 	return cluster.CheckStop(ctx, node, cluster.StopView{
-		State: p.Meta.State, MetaVoters: localnode.ServerNodes(voters), MetaLearners: localnode.ServerNodes(learners), Reporter: reporter{s},
+		State: a.Meta.State, MetaVoters: localnode.ServerNodes(voters), MetaLearners: localnode.ServerNodes(learners), Reporter: reporter{s},
 	})
 }
 
@@ -180,12 +174,12 @@ func memberStatus(m membership.Member) *nodev1.MemberStatus {
 }
 
 // shardStatus returns the local replica's status, with the most recent leader that this node knows.
-func (a *admin) shardStatus(p *localnode.Parts, shard uint32) *nodev1.ShardStatus {
+func (a *admin) shardStatus(shard uint32) *nodev1.ShardStatus {
 	out := &nodev1.ShardStatus{Shard: shard}
-	if reason := p.Replicas.Unopened(shard); reason != "" {
+	if reason := a.Replicas.Unopened(shard); reason != "" {
 		out.State, out.Reason = string(replica.Failed), reason
-	} else if r := p.Host.Replica(shard); r != nil {
-		reconciled := p.Agent.ReconciledVersion() // before the status, so that it shows the transfers' results
+	} else if r := a.Host.Replica(shard); r != nil {
+		reconciled := a.Agent.ReconciledVersion() // before the status, so that it shows the transfers' results
 		out = localnode.ReplicaStatus(r)
 		out.FileBytes, out.ReconciledVersion = r.FileBytes(), &reconciled
 	} else if reason := a.node.MissingChild(shard); reason != "" {
@@ -202,82 +196,25 @@ func (a *admin) DiskProbe(ctx context.Context, req *nodev1.DiskProbeRequest) (*n
 	pause := min(max(time.Duration(req.GetPause()), 0), maxProbePause)
 	p50, p99, err := disk.Probe(ctx, a.node.Dir, int(min(max(req.GetSamples(), 1), maxProbeSamples)), pause)
 	if err != nil {
-		return nil, rpc.ToStatus(err)
+		return nil, err
 	}
 	return &nodev1.DiskProbeResponse{FdatasyncP50: int64(p50), FdatasyncP99: int64(p99)}, nil
 }
 
-// leading returns the shard's leadership if this node leads the shard, and otherwise nil. For a shard that
-// has split, it returns the error [model.ErrSealed].
-func (a *admin) leading(shard uint32) (*localnode.Parts, *replica.Leadership, error) {
-	p := a.node.Parts()
-	if p == nil {
-		return nil, nil, a.node.ErrNotFormed()
-	}
-	if a.node.Table.Sealed(shard) {
-		return nil, nil, model.ErrSealed(shard)
-	}
-	if r := p.Host.Replica(shard); r != nil {
-		return p, r.Leadership(), nil
-	}
-	if shards := a.node.Table.Map(); !shards.Has(shard) {
-		if shards.Len() == 0 { // the node has just started
-			return nil, nil, a.node.ErrNotFormed()
-		}
-		if shards.Depth() == 0 {
-			return nil, nil, model.Errorf(model.Invalid, "shard %d does not exist: there are %d, numbered from 0", shard, shards.Len())
-		}
-		return nil, nil, model.Errorf(model.Invalid, "shard %d does not exist: see \"writ cluster shards\"", shard)
-	}
-	return p, nil, nil
-}
-
-// storeIfLeading returns the shard's store if this node leads the shard, and nil otherwise. It first calls
-// awaitBarrier, so that the store contains every write that was acknowledged before the call.
-func (a *admin) storeIfLeading(ctx context.Context, shard uint32) (*persistence.Store, error) {
-	p, leadership, err := a.leading(shard)
-	if err != nil || leadership == nil {
-		return nil, err
-	}
-	if err := awaitBarrier(ctx, leadership); err != nil {
-		return nil, a.node.noteSeal(shard, err)
-	}
-	return p.Store(shard)
-}
-
-// awaitBarrier waits for a read barrier: until a majority has confirmed that this node still leads the shard,
-// and the local store has every write that was committed before the call.
-func awaitBarrier(ctx context.Context, leadership *replica.Leadership) error {
-	done := make(chan error, 1)
-	leadership.Barrier(func(err error) { done <- err })
-	select {
-	case err := <-done:
-		return err
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
 // SetNodeState implements AdminService. It runs on the meta group's leader, which changes the node registry.
 func (a *admin) SetNodeState(ctx context.Context, req *nodev1.SetNodeStateRequest) (*nodev1.SetNodeStateResponse, error) {
-	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.SetNodeState, func(p *localnode.Parts) (*nodev1.SetNodeStateResponse, error) {
-		err := p.Controller.SetNodeState(ctx, req)
-		return &nodev1.SetNodeStateResponse{Version: p.Meta.State().GetVersion()}, err
-	})
+	err := a.Controller.SetNodeState(ctx, req)
+	return &nodev1.SetNodeStateResponse{Version: a.Meta.State().GetVersion()}, err
 }
 
 // MoveShard implements AdminService.
 func (a *admin) MoveShard(ctx context.Context, req *nodev1.MoveShardRequest) (*nodev1.MoveShardResponse, error) {
-	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.MoveShard, func(p *localnode.Parts) (*nodev1.MoveShardResponse, error) {
-		err := p.Controller.MoveShard(ctx, req)
-		return &nodev1.MoveShardResponse{Version: p.Meta.State().GetVersion()}, err
-	})
+	err := a.Controller.MoveShard(ctx, req)
+	return &nodev1.MoveShardResponse{Version: a.Meta.State().GetVersion()}, err
 }
 
 // Upgrade implements AdminService.
-func (a *admin) Upgrade(ctx context.Context, req *nodev1.UpgradeRequest) (*nodev1.UpgradeResponse, error) {
-	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.Upgrade, func(p *localnode.Parts) (*nodev1.UpgradeResponse, error) {
-		from, to, err := p.Controller.Upgrade(ctx)
-		return &nodev1.UpgradeResponse{From: from, To: to}, err
-	})
+func (a *admin) Upgrade(ctx context.Context, _ *nodev1.UpgradeRequest) (*nodev1.UpgradeResponse, error) {
+	from, to, err := a.Controller.Upgrade(ctx)
+	return &nodev1.UpgradeResponse{From: from, To: to}, err
 }

@@ -8,7 +8,6 @@ import (
 	"writ/actors/apps/definitions"
 	"writ/actors/apps/schema"
 	"writ/base/model"
-	"writ/base/rpc"
 	"writ/internal/api/auth"
 	"writ/internal/services/impact"
 	nodev1 "writ/proto/writ/node/v1"
@@ -29,17 +28,17 @@ func (a *admin) CheckApp(ctx context.Context, req *nodev1.CheckAppRequest) (*nod
 		err = model.Errorf(model.Invalid, "the request must name an app")
 	}
 	if err != nil {
-		return nil, rpc.ToStatus(err)
+		return nil, err
 	}
 	history, err := a.node.Schemas.History()
 	if err != nil {
-		return nil, rpc.ToStatus(err)
+		return nil, err
 	}
 	res, version := &nodev1.CheckAppResponse{}, req.GetVersion()
 	if req.GetCheckData() {
 		check := &dataCheck{node: a.node, caller: id, state: state, history: history, req: req}
 		if res.Data, err = check.run(ctx); err != nil {
-			return nil, rpc.ToStatus(err)
+			return nil, err
 		}
 		version = cmp.Or(res.GetData().GetVersion(), version)
 	}

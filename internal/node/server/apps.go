@@ -11,10 +11,8 @@ import (
 	"writ/actors/apps"
 	"writ/base/metastate"
 	"writ/base/model"
-	"writ/base/rpc"
 	"writ/base/syncutil"
 	"writ/internal/api/auth"
-	"writ/internal/node/localnode"
 	"writ/internal/services/guarantee"
 	"writ/internal/services/schemaguard"
 	nodev1 "writ/proto/writ/node/v1"
@@ -44,41 +42,39 @@ func (s *Server) appRules() apps.Rules {
 func (a *admin) Deploy(ctx context.Context, req *nodev1.DeployRequest) (*nodev1.DeployResponse, error) {
 	id, err := a.node.Keys.Credentials.Authenticate(ctx)
 	if err != nil {
-		return nil, rpc.ToStatus(err)
+		return nil, err
 	}
-	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.Deploy, func(p *localnode.Parts) (*nodev1.DeployResponse, error) {
-		if err := a.allowApp(id, req.GetVersion()); err != nil {
-			return nil, err
+	if err := a.allowApp(id, req.GetVersion()); err != nil {
+		return nil, err
+	}
+	examplesYield, err := schemaguard.CheckExamples(ctx, a.Meta.State(), req.GetVersion(), a.node.CountStored)
+	if err != nil {
+		return nil, err
+	}
+	change := func(s *nodev1.MetaState) error {
+		if err := examplesYield(s); err != nil {
+			return err
 		}
-		examplesYield, err := schemaguard.CheckExamples(ctx, p.Meta.State(), req.GetVersion(), a.node.CountStored)
+		app := s.GetApps()[req.GetApp()]
+		if err := a.allowApp(id, app.GetCurrent(), app.GetNext()); err != nil {
+			return err
+		}
+		err := a.node.appRules().Change(s, req)
+		if !req.GetDryRun() {
+			a.node.Refusals.Note("app", err)
+		}
 		if err != nil {
-			return nil, err
+			return model.Errorf(model.Invalid, "%v", err)
 		}
-		change := func(s *nodev1.MetaState) error {
-			if err := examplesYield(s); err != nil {
-				return err
-			}
-			app := s.GetApps()[req.GetApp()]
-			if err := a.allowApp(id, app.GetCurrent(), app.GetNext()); err != nil {
-				return err
-			}
-			err := a.node.appRules().Change(s, req)
-			if !req.GetDryRun() {
-				a.node.Refusals.Note("app", err)
-			}
-			if err != nil {
-				return model.Errorf(model.Invalid, "%v", err)
-			}
-			return nil
-		}
-		if req.GetDryRun() {
-			return &nodev1.DeployResponse{}, change(metastate.Draft(p.Meta.State()))
-		}
-		if err := p.Meta.Update(ctx, change); err != nil {
-			return nil, err
-		}
-		return &nodev1.DeployResponse{Behind: a.node.awaitPropagation(ctx, p.Meta.State())}, nil
-	})
+		return nil
+	}
+	if req.GetDryRun() {
+		return &nodev1.DeployResponse{}, change(metastate.Draft(a.Meta.State()))
+	}
+	if err := a.Meta.Update(ctx, change); err != nil {
+		return nil, err
+	}
+	return &nodev1.DeployResponse{Behind: a.node.awaitPropagation(ctx, a.Meta.State())}, nil
 }
 
 // allowApp checks that a token may deploy the given app versions. It returns DENIED if they define or use a
@@ -120,9 +116,9 @@ func (a *admin) ListApps(ctx context.Context, req *nodev1.ListAppsRequest) (*nod
 		err = a.node.catchUp()
 	}
 	if err != nil {
-		return nil, rpc.ToStatus(err)
+		return nil, err
 	}
-	state, res := a.node.Parts().Meta.State(), &nodev1.ListAppsResponse{Apps: map[string]*nodev1.AppInfo{}}
+	state, res := a.Meta.State(), &nodev1.ListAppsResponse{Apps: map[string]*nodev1.AppInfo{}}
 	if len(state.GetApps()) == 0 {
 		return res, nil
 	}
@@ -170,8 +166,8 @@ func hashOf(v *nodev1.AppVersion) *nodev1.AppVersion {
 // ownApps builds the report of this node's workers that other nodes ask for. It first updates the registry
 // from the meta state. The asking node is told the version of this node's meta state along with the report,
 // and can thus be sure that this node serves the apps of that version.
-func (s *Server) ownApps(p *localnode.Parts) *nodev1.NodeApps {
-	s.SyncApps(p)
+func (s *Server) ownApps() *nodev1.NodeApps {
+	s.SyncApps()
 	report := &nodev1.NodeApps{Workers: map[string]uint32{}, Problems: s.Apps.Problems()}
 	for _, v := range s.Apps.Versions() {
 		report.Workers[v.Hash] = uint32(s.Workers.Count(v.Name, v.Hash, v.KindNames()...))
@@ -204,13 +200,13 @@ func (s *Server) appReports(ctx context.Context, state *nodev1.MetaState, eachWo
 // SwitchApps completes the deploys that are waiting for workers. Once every live node has enough workers for
 // an app's next version, it makes that version the current one. It acts only on the leader of the meta group,
 // and runs until the context ends.
-func (s *Server) SwitchApps(ctx context.Context, p *localnode.Parts) {
+func (s *Server) SwitchApps(ctx context.Context) {
 	for syncutil.Sleep(ctx, switchPoll) {
-		state := p.Meta.State()
+		state := s.member.Meta.State()
 		reports := sync.OnceValue(func() map[string]*nodev1.NodeApps { return s.appReports(ctx, state, false) })
 		for name, app := range state.GetApps() {
-			if app.GetNext() != nil && p.Meta.IsLeader() && hasWorkers(app, reports()) {
-				s.switchApp(ctx, p, name, app.GetNext().GetHash())
+			if app.GetNext() != nil && s.member.Meta.IsLeader() && hasWorkers(app, reports()) {
+				s.switchApp(ctx, name, app.GetNext().GetHash())
 			}
 		}
 	}
@@ -225,8 +221,8 @@ func hasWorkers(app *nodev1.App, reports map[string]*nodev1.NodeApps) bool {
 	return len(reports) > 0
 }
 
-func (s *Server) switchApp(ctx context.Context, p *localnode.Parts, name, hash string) {
-	err := p.Meta.Update(ctx, func(state *nodev1.MetaState) error {
+func (s *Server) switchApp(ctx context.Context, name, hash string) {
+	err := s.member.Meta.Update(ctx, func(state *nodev1.MetaState) error {
 		if state.GetApps()[name].GetNext().GetHash() != hash {
 			return fmt.Errorf("version %s is no longer the next one", hash)
 		}
@@ -241,8 +237,8 @@ func (s *Server) switchApp(ctx context.Context, p *localnode.Parts, name, hash s
 }
 
 // SyncApps updates the registry from this node's meta state.
-func (s *Server) SyncApps(p *localnode.Parts) {
-	if s.Apps.Sync(p.Meta.State()) {
+func (s *Server) SyncApps() {
+	if s.Apps.Sync(s.member.Meta.State()) {
 		s.Log.Info("the kinds have changed", slog.Any("kinds", s.Registry.Kinds()), slog.Any("problems", s.Apps.Problems()))
 	}
 }
@@ -278,20 +274,19 @@ func (s *Server) catchUp() error {
 
 // awaitMetaLeader waits until this node's meta state has caught up with that of the meta group's leader.
 func (s *Server) awaitMetaLeader() error {
-	p := s.Parts()
-	if p == nil {
+	if s.Parts() == nil { // a client's call can come at any time
 		return s.ErrNotFormed()
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), appsTimeout)
 	defer cancel()
-	ready, _ := p.Meta.Ready()
-	if ready && !p.Meta.IsLeader() {
-		report, err := reporter{s}.Report(ctx, p.Meta.Leader())
-		ready = err == nil && awaitVersion(ctx, p, report.GetMetaVersion()) == nil
+	ready, _ := s.member.Meta.Ready()
+	if ready && !s.member.Meta.IsLeader() {
+		report, err := reporter{s}.Report(ctx, s.member.Meta.Leader())
+		ready = err == nil && s.member.awaitVersion(ctx, report.GetMetaVersion()) == nil
 	}
 	if !ready {
 		return model.Errorf(model.NotExecuted, "node %s cannot reach the leader of the meta group, so it cannot tell which kinds are deployed: check the names, and try again", s.ID)
 	}
-	s.SyncApps(p)
+	s.SyncApps()
 	return nil
 }

@@ -6,7 +6,6 @@ import (
 	"google.golang.org/grpc"
 
 	"writ/base/model"
-	"writ/base/rpc"
 	"writ/internal/services/verify"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
@@ -18,7 +17,7 @@ type verifyCluster struct{ reporter }
 
 func (a verifyCluster) Map() sharding.Map { return a.node.Table.Map() }
 
-func (a verifyCluster) Meta() *nodev1.MetaState { return a.node.Parts().Meta.State() }
+func (a verifyCluster) Meta() *nodev1.MetaState { return a.node.MetaState() }
 
 func (a verifyCluster) ReplicaStatus(ctx context.Context, node string, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error) {
 	req.ClusterId = a.node.ClusterID()
@@ -32,60 +31,42 @@ func (a verifyCluster) LookupLanes(ctx context.Context, req *nodev1.LookupLanesR
 
 // AuditShard implements AdminService.
 func (a *admin) AuditShard(ctx context.Context, req *nodev1.AuditShardRequest) (*nodev1.AuditShardResponse, error) {
-	p, leadership, err := a.leading(req.GetShard())
+	led, err := a.led(req.GetShard())
 	if err != nil {
-		return nil, rpc.ToStatus(err)
+		return nil, err
 	}
-	if leadership == nil {
-		return forwardUnary(ctx, a, req.GetShard(), req, nodev1.AdminServiceClient.AuditShard)
-	}
-	r := p.Host.Replica(req.GetShard())
-	if r == nil {
-		return nil, rpc.ToStatus(p.ErrGone(req.GetShard()))
-	}
-	res, err := a.node.Auditor.AuditNow(ctx, r, leadership, req)
+	res, err := a.node.Auditor.AuditNow(ctx, led.Replica, led.leadership, req)
 	if a.node.Table.Sealed(req.GetShard()) { // it split during the audit, so the caller must audit its children
-		return nil, rpc.ToStatus(model.ErrSealed(req.GetShard()))
+		return nil, model.ErrSealed(req.GetShard())
 	}
-	return res, rpc.ToStatus(err)
+	return res, err
 }
 
 // CountEvents implements AdminService.
 func (a *admin) CountEvents(ctx context.Context, _ *nodev1.CountEventsRequest) (*nodev1.CountEventsResponse, error) {
-	if a.node.Parts() == nil || a.node.Table.Map().Len() == 0 {
-		return nil, rpc.ToStatus(a.node.ErrNotFormed())
+	if err := a.node.checkShardsKnown(); err != nil {
+		return nil, err
 	}
-	res, err := a.node.Auditor.CountEvents(ctx)
-	return res, rpc.ToStatus(err)
+	return a.node.Auditor.CountEvents(ctx)
 }
 
 // AuditLanes implements AdminService.
 func (a *admin) AuditLanes(req *nodev1.AuditLanesRequest, stream grpc.ServerStreamingServer[nodev1.AuditLane]) error {
-	store, err := a.storeIfLeading(stream.Context(), req.GetShard())
+	store, err := a.ledStore(stream.Context(), req.GetShard())
 	if err != nil {
-		return rpc.ToStatus(err)
+		return err
 	}
-	if store == nil {
-		return forwardStream(a, stream, req.GetShard(), req, nodev1.AdminServiceClient.AuditLanes)
-	}
-	return rpc.ToStatus(verify.EachEnd(store, req.GetAsDestination(), stream.Send))
+	return verify.EachEnd(store, req.GetAsDestination(), stream.Send)
 }
 
 // AuditFindings implements AdminService. It returns the background auditor's latest results.
 func (a *admin) AuditFindings(ctx context.Context, req *nodev1.AuditFindingsRequest) (*nodev1.AuditFindingsResponse, error) {
-	p, leadership, err := a.leading(req.GetShard())
+	led, err := a.led(req.GetShard())
 	if err != nil {
-		return nil, rpc.ToStatus(err)
+		return nil, err
 	}
-	if leadership == nil {
-		return forwardUnary(ctx, a, req.GetShard(), req, nodev1.AdminServiceClient.AuditFindings)
-	}
-	r := p.Host.Replica(req.GetShard())
-	if r == nil {
-		return nil, rpc.ToStatus(p.ErrGone(req.GetShard()))
-	}
-	if err := a.node.Auditor.AuditOnce(ctx, r, leadership); err != nil {
-		return nil, rpc.ToStatus(err)
+	if err := a.node.Auditor.AuditOnce(ctx, led.Replica, led.leadership); err != nil {
+		return nil, err
 	}
 	res := &nodev1.AuditFindingsResponse{Shard: req.GetShard(), Node: a.node.ID}
 	for _, v := range a.node.Auditor.Views() {

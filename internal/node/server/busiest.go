@@ -5,7 +5,6 @@ import (
 	"context"
 
 	"writ/base/model"
-	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -13,16 +12,9 @@ const defaultBusiest, maxBusiest = 20, 1000
 
 // ListBusiest implements AdminService.
 func (a *admin) ListBusiest(ctx context.Context, req *nodev1.ListBusiestRequest) (*nodev1.ListBusiestResponse, error) {
-	if node := req.GetNode(); node != "" && node != a.node.ID {
-		return forwardToNode(ctx, a, node, req, nodev1.AdminServiceClient.ListBusiest)
-	}
-	p := a.node.Parts()
-	if p == nil {
-		return nil, rpc.ToStatus(a.node.ErrNotFormed())
-	}
-	list, err := p.Runtime.Busiest(ctx, int(min(cmp.Or(req.GetLimit(), defaultBusiest), maxBusiest)))
+	list, err := a.Runtime.Busiest(ctx, int(min(cmp.Or(req.GetLimit(), defaultBusiest), maxBusiest)))
 	if err != nil {
-		return nil, rpc.ToStatus(err)
+		return nil, err
 	}
 	res := &nodev1.ListBusiestResponse{}
 	for _, e := range list {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"writ/base/model"
-	"writ/internal/node/localnode"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -23,15 +22,15 @@ func (s *Server) ShardBacklog(ctx context.Context, shard uint32, through int64) 
 }
 
 // shardWaitsFor answers ShardBacklog for a shard that this node leads.
-func (s *Server) shardWaitsFor(ctx context.Context, shard uint32, through int64) (waiting string, err error) {
-	store, err := control{s}.ledStore(ctx, shard)
+func (m *member) shardWaitsFor(ctx context.Context, shard uint32, through int64) (waiting string, err error) {
+	store, err := m.ledStore(ctx, shard)
 	if err != nil {
 		return "", err
 	}
-	a, p := &admin{node: s}, s.Parts()
+	s := m.node
 	// A restored cluster starts out paused. Report a wait until this node knows that the cluster has been
 	// resumed. Before that, the node sees its sources as paused, so the check below would skip them.
-	if ok, _ := p.CaughtUp(); !ok || p.Restore().GetPaused() {
+	if ok, _ := m.CaughtUp(); !ok || m.Restore().GetPaused() {
 		return fmt.Sprintf("node %s to learn that the cluster is resumed", s.ID), nil
 	}
 	if name := s.Sources.Behind(func(intake model.Ref) bool { return shardmap.Owns(s.Table.Map().Tree(), shard, intake) }); name != "" {
@@ -40,14 +39,14 @@ func (s *Server) shardWaitsFor(ctx context.Context, shard uint32, through int64)
 	if through == 0 {
 		return "", nil
 	}
-	err = a.lanes(shard, store).each(persistence.OpenLanes, persistence.LaneName{}, nil, func(l persistence.LaneState, _ *nodev1.LaneInfo) (bool, error) {
+	err = m.lanes(shard, store).each(persistence.OpenLanes, persistence.LaneName{}, nil, func(l persistence.LaneState, _ *nodev1.LaneInfo) (bool, error) {
 		// Do not wait for a lane whose destination's handler returned NotYet. That handler may need a timer
 		// to fire, and after a restore no timer fires until the shard has caught up.
-		if l.Lane.GetStatus() != recordv1.Lane_ACTIVE || p.Runtime.LanePostponed(shard, l.Source, l.Destination) {
+		if l.Lane.GetStatus() != recordv1.Lane_ACTIVE || m.Runtime.LanePostponed(shard, l.Source, l.Destination) {
 			return true, ctx.Err()
 		}
 		events, err := store.Rows(l.Source, l.Destination, l.Lane.GetConfirmed()+1, 1, 0)
-		if len(events) > 0 && events[0].GetAcceptedAt() <= through && s.reachesAHandler(p, events[0]) {
+		if len(events) > 0 && events[0].GetAcceptedAt() <= through && m.reachesAHandler(events[0]) {
 			waiting = fmt.Sprintf("events to %s from shard %d", l.Destination.Kind, shard)
 		}
 		return waiting == "", cmp.Or(err, ctx.Err())
@@ -58,13 +57,13 @@ func (s *Server) shardWaitsFor(ctx context.Context, shard uint32, through int64)
 // reachesAHandler reports whether delivering an event will run a handler. After a restore, timers must not
 // fire until such events are delivered, because the handler could cancel a timer. For an event to a sink, the
 // result is true only if the emitter handles the sink's answer. For a paused destination, it is always false.
-func (s *Server) reachesAHandler(p *localnode.Parts, event *recordv1.Row) bool {
-	if p.Paused(event.GetDestination()) {
+func (m *member) reachesAHandler(event *recordv1.Row) bool {
+	if m.Paused(event.GetDestination()) {
 		return false
 	}
-	if s.Registry.Kind(event.GetDestination().GetKind()) != nil {
+	if m.node.Registry.Kind(event.GetDestination().GetKind()) != nil {
 		return true
 	}
-	sink, emitter := p.Meta.State().GetSinks()[event.GetDestination().GetKind()], s.Registry.Kind(event.GetSource().GetKind())
+	sink, emitter := m.Meta.State().GetSinks()[event.GetDestination().GetKind()], m.node.Registry.Kind(event.GetSource().GetKind())
 	return sink != nil && !sink.GetPaused() && !event.GetCopy() && emitter != nil && emitter.WantsAnswer(event.GetDestination().GetKind(), event.GetEvent().GetType())
 }

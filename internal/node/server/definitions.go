@@ -8,56 +8,45 @@ import (
 
 	"writ/actors/apps/definitions"
 	"writ/base/model"
-	"writ/base/rpc"
 	"writ/base/syncutil"
-	"writ/internal/node/localnode"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// classOf returns the node's parts, and the component that validates either sink definitions or source
-// definitions, as the given class selects.
-func (a *admin) classOf(class nodev1.Definition_Class) (*localnode.Parts, definitions.Class, error) {
-	p := a.node.Parts()
-	switch {
-	case p == nil:
-		return nil, nil, a.node.ErrNotFormed()
-	case class == nodev1.Definition_SINK:
-		return p, a.node.Sinks, nil
-	case class == nodev1.Definition_SOURCE:
-		return p, a.node.Sources, nil
+// classOf returns the component that validates either sink definitions or source definitions.
+func (a *admin) classOf(class nodev1.Definition_Class) (definitions.Class, error) {
+	switch class {
+	case nodev1.Definition_SINK:
+		return a.node.Sinks, nil
+	case nodev1.Definition_SOURCE:
+		return a.node.Sources, nil
+	default:
+		return nil, model.Errorf(model.Invalid, "the request must specify sinks or sources")
 	}
-	return nil, nil, model.Errorf(model.Invalid, "the request must specify sinks or sources")
 }
 
 // ListDefinitions implements AdminService.
 func (a *admin) ListDefinitions(ctx context.Context, req *nodev1.ListDefinitionsRequest) (*nodev1.ListDefinitionsResponse, error) {
-	if node := req.GetNode(); node != "" && node != a.node.ID {
-		return forwardTo(ctx, a, node, "itself", req, nodev1.AdminServiceClient.ListDefinitions)
-	}
-	p, class, err := a.classOf(req.GetClass())
+	class, err := a.classOf(req.GetClass())
 	if err != nil {
-		return nil, rpc.ToStatus(err)
+		return nil, err
 	}
-	list, err := definitions.List(ctx, p.Meta.State(), class, a.node.Secrets, req)
+	list, err := definitions.List(ctx, a.Meta.State(), class, a.node.Secrets, req)
 	if err != nil {
-		return nil, rpc.ToStatus(model.Errorf(model.Invalid, "%v", err))
+		return nil, model.Errorf(model.Invalid, "%v", err)
 	}
 	return &nodev1.ListDefinitionsResponse{Definitions: list}, nil
 }
 
 // ChangeDefinitions implements AdminService.
 func (a *admin) ChangeDefinitions(ctx context.Context, req *nodev1.ChangeDefinitionsRequest) (res *nodev1.ChangeDefinitionsResponse, err error) {
-	p, class, err := a.classOf(req.GetClass())
+	class, err := a.classOf(req.GetClass())
 	if err != nil {
-		return nil, rpc.ToStatus(err)
+		return nil, err
 	}
 	if err := a.node.checkTenantsNamed(ctx, req); err != nil {
-		return nil, rpc.ToStatus(err)
+		return nil, err
 	}
-	if !p.Meta.IsLeader() {
-		return forwardToNode(ctx, a, p.Meta.Leader(), req, nodev1.AdminServiceClient.ChangeDefinitions)
-	}
-	if err := p.Meta.Update(ctx, func(s *nodev1.MetaState) (err error) {
+	if err := a.Meta.Update(ctx, func(s *nodev1.MetaState) (err error) {
 		res, err = definitions.Change(s, class, req)
 		if !req.GetDryRun() {
 			a.node.Refusals.Note(definitions.Noun(req.GetClass()), err)
@@ -67,10 +56,10 @@ func (a *admin) ChangeDefinitions(ctx context.Context, req *nodev1.ChangeDefinit
 		}
 		return nil
 	}); err != nil {
-		return nil, rpc.ToStatus(err)
+		return nil, err
 	}
 	if res.GetDone() {
-		res.Behind = a.node.awaitPropagation(ctx, p.Meta.State())
+		res.Behind = a.node.awaitPropagation(ctx, a.Meta.State())
 	}
 	return res, nil
 }
@@ -81,8 +70,8 @@ const (
 )
 
 // awaitVersion waits until this node has applied a version of the meta state.
-func awaitVersion(ctx context.Context, p *localnode.Parts, version uint64) error {
-	for p.Meta.State().GetVersion() < version {
+func (m *member) awaitVersion(ctx context.Context, version uint64) error {
+	for m.Meta.State().GetVersion() < version {
 		if !syncutil.Sleep(ctx, propagationPoll) {
 			return ctx.Err()
 		}

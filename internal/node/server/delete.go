@@ -6,7 +6,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"writ/base/model"
-	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -17,16 +16,15 @@ const (
 	deletesAtOnce = 64
 )
 
-// DeleteEntities implements AdminService.
+// DeleteEntities implements AdminService. It has no single place, because its entities may be in several shards.
 func (a *admin) DeleteEntities(ctx context.Context, req *nodev1.DeleteEntitiesRequest) (*nodev1.DeleteEntitiesResponse, error) {
-	shards := a.node.Table.Map()
-	if shards.Len() == 0 {
-		return nil, rpc.ToStatus(a.node.ErrNotFormed())
+	if err := a.node.checkShardsKnown(); err != nil {
+		return nil, err
 	}
 	if len(req.GetIds()) > maxDeleteIDs {
-		return nil, rpc.ToStatus(model.Errorf(model.Invalid, "the request names %d entities: delete at most %d at a time", len(req.GetIds()), maxDeleteIDs))
+		return nil, model.Errorf(model.Invalid, "the request names %d entities: delete at most %d at a time", len(req.GetIds()), maxDeleteIDs)
 	}
-	byShard := map[uint32][]string{}
+	shards, byShard := a.node.Table.Map(), map[uint32][]string{}
 	for _, id := range req.GetIds() {
 		shard := shards.Locate(model.Ref{Tenant: req.GetTenant(), Kind: req.GetKind(), ID: id})
 		byShard[shard] = append(byShard[shard], id)
@@ -40,20 +38,17 @@ func (a *admin) DeleteEntities(ctx context.Context, req *nodev1.DeleteEntitiesRe
 }
 
 func (a *admin) deleteInShard(ctx context.Context, shard uint32, req *nodev1.DeleteEntitiesRequest) error {
-	p, leadership, err := a.leading(shard)
-	if err != nil {
-		return rpc.ToStatus(err)
-	}
-	if leadership == nil {
-		_, err = forwardUnary(ctx, a, shard, req, nodev1.AdminServiceClient.DeleteEntities)
-		return err
-	}
-	deletes, ctx := errgroup.WithContext(ctx)
-	deletes.SetLimit(deletesAtOnce)
-	for _, id := range req.GetIds() {
-		deletes.Go(func() error {
-			return p.Runtime.Delete(ctx, shard, model.Ref{Tenant: req.GetTenant(), Kind: req.GetKind(), ID: id})
-		})
-	}
-	return rpc.ToStatus(deletes.Wait())
+	return a.node.atLeader(ctx, shard, call{
+		here: func() error {
+			deletes, ctx := errgroup.WithContext(ctx)
+			deletes.SetLimit(deletesAtOnce)
+			for _, id := range req.GetIds() {
+				deletes.Go(func() error {
+					return a.Runtime.Delete(ctx, shard, model.Ref{Tenant: req.GetTenant(), Kind: req.GetKind(), ID: id})
+				})
+			}
+			return deletes.Wait()
+		},
+		there: invoke(nodev1.AdminService_DeleteEntities_FullMethodName, req, &nodev1.DeleteEntitiesResponse{}),
+	})
 }

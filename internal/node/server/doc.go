@@ -2,6 +2,7 @@
 // status and changes, entity and lane inspection, sink and source definitions, backup, security and
 // the guarantee report. internal/api/gateway has authorized a call before it arrives here.
 //
-// Any node accepts any call. A call about a shard is forwarded to that shard's leader, and a change
-// to the cluster to the meta group's leader. It is forwarded at most once (forward.go).
+// Any node accepts any call. The table in internal/api/auth/permissions.go says where each method runs, and
+// dispatch.go forwards the call there. It also refuses most calls until the node has joined its cluster, and converts
+// errors to statuses. So a method has only its own work to do.
 package server

@@ -7,7 +7,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/base/observe"
-	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -18,8 +17,8 @@ func (s monitorService) Failures(ctx context.Context, req *nodev1.FailuresReques
 
 // OwnFailures implements MonitorService.
 func (s monitorService) OwnFailures(_ context.Context, req *nodev1.OwnFailuresRequest) (*nodev1.FailuresResponse, error) {
-	if err := (security{node: s.node}).checkCluster(req.GetClusterId()); err != nil {
-		return nil, rpc.ToStatus(err)
+	if err := s.node.checkCluster(req.GetClusterId()); err != nil {
+		return nil, err
 	}
 	return s.node.ownFailures(req), nil
 }

@@ -6,8 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"writ/base/rpc"
-	"writ/internal/node/localnode"
 	"writ/internal/services/guarantee"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -26,27 +24,26 @@ const peerWait = 2 * time.Second
 func (s *guaranteeService) Get(ctx context.Context, req *writv1.GetGuaranteeRequest) (*writv1.Guarantee, error) {
 	id, err := s.node.Keys.Credentials.Authenticate(ctx)
 	if err != nil {
-		return nil, rpc.ToStatus(err)
+		return nil, err
 	}
 	own := s.node.Guarantee()
-	p := s.node.Parts()
-	if req.GetLocal() || p == nil {
+	if req.GetLocal() || s.node.Parts() == nil {
 		return visibleTo(id, own), nil
 	}
-	views, silent := s.others(ctx, p)
+	views, silent := s.others(ctx)
 	return visibleTo(id, guarantee.Merge(append([]*writv1.Guarantee{own}, views...), silent, s.down, time.Now())), nil
 }
 
 // others asks all other registered nodes, in parallel, for their view of the guarantee. It also returns the
 // names of the nodes that do not answer.
-func (s *guaranteeService) others(ctx context.Context, p *localnode.Parts) (views []*writv1.Guarantee, silent []string) {
+func (s *guaranteeService) others(ctx context.Context) (views []*writv1.Guarantee, silent []string) {
 	ctx, cancel := context.WithTimeout(ctx, peerWait)
 	defer cancel()
 	var (
 		mu sync.Mutex
 		wg sync.WaitGroup
 	)
-	for name, entry := range p.Meta.State().GetNodes() {
+	for name, entry := range s.node.MetaState().GetNodes() {
 		if name == s.node.ID || entry.GetState() == nodev1.NodeEntry_REMOVED {
 			continue
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"writ/base/model"
-	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -13,15 +12,15 @@ func (a *admin) Init(ctx context.Context, req *nodev1.InitRequest) (*nodev1.Init
 	select {
 	case <-a.node.Gossip.Settled(): // until then, the node could overlook a cluster
 	case <-ctx.Done():
-		return nil, rpc.ToStatus(model.Errorf(model.NotExecuted, "node %s is still looking for the other nodes", a.node.ID))
+		return nil, model.Errorf(model.NotExecuted, "node %s is still looking for the other nodes", a.node.ID)
 	}
 	founder := a.node.Formation.Founder()
 	switch {
 	case founder == a.node.ID:
-		res, err := a.node.Formation.Init(ctx, req.GetDryRun())
-		return res, rpc.ToStatus(err)
+		return a.node.Formation.Init(ctx, req.GetDryRun())
 	case !a.node.Alive(founder):
-		return nil, rpc.ToStatus(model.Errorf(model.NotExecuted, "every initial node must answer and be empty: waiting for %s (not seen in gossip)", founder))
+		return nil, model.Errorf(model.NotExecuted, "every initial node must answer and be empty: waiting for %s (not seen in gossip)", founder)
 	}
-	return forwardToNode(ctx, a, founder, req, nodev1.AdminServiceClient.Init)
+	res := &nodev1.InitResponse{}
+	return res, a.node.forward(ctx, founder, "the cluster", call{there: invoke(nodev1.AdminService_Init_FullMethodName, req, res)})
 }

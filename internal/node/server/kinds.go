@@ -4,33 +4,30 @@ import (
 	"context"
 	"maps"
 
-	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"writ/base/metastate"
-	"writ/base/model"
-	"writ/base/rpc"
-	"writ/internal/node/localnode"
 	"writ/internal/services/schemaguard"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 // RecordKinds stores schemas in the meta state, and waits until this node has applied them.
 func (s *Server) RecordKinds(ctx context.Context, req *nodev1.RecordKindsRequest) (*nodev1.RecordKindsResponse, error) {
-	res, err := (&admin{node: s}).RecordKinds(ctx, req)
+	res, err := ask(ctx, s, s.member.Meta.Leader(), req, control.recordKinds, s.Peers.RecordKinds)
 	if err != nil {
 		return nil, err
 	}
-	return res, awaitVersion(ctx, s.Parts(), res.GetVersion())
+	return res, s.member.awaitVersion(ctx, res.GetVersion())
 }
 
 // RecordKinds implements AdminService.
 func (a *admin) RecordKinds(ctx context.Context, req *nodev1.RecordKindsRequest) (*nodev1.RecordKindsResponse, error) {
-	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.RecordKinds, func(p *localnode.Parts) (*nodev1.RecordKindsResponse, error) {
-		err := p.Meta.Update(ctx, func(state *nodev1.MetaState) error { return schemaguard.Apply(state, req) })
-		return &nodev1.RecordKindsResponse{Version: p.Meta.State().GetVersion()}, err
-	})
+	return a.recordKinds(ctx, req)
+}
+
+func (m *member) recordKinds(ctx context.Context, req *nodev1.RecordKindsRequest) (*nodev1.RecordKindsResponse, error) {
+	err := m.Meta.Update(ctx, func(state *nodev1.MetaState) error { return schemaguard.Apply(state, req) })
+	return &nodev1.RecordKindsResponse{Version: m.Meta.State().GetVersion()}, err
 }
 
 // GetSchemaHistory implements AdminService. It leaves out the kinds that the caller's token does not cover.
@@ -40,11 +37,11 @@ func (a *admin) GetSchemaHistory(ctx context.Context, req *nodev1.GetSchemaHisto
 		err = a.node.catchUp()
 	}
 	if err != nil {
-		return nil, rpc.ToStatus(err)
+		return nil, err
 	}
 	h, err := a.node.Schemas.History()
 	if err != nil {
-		return nil, rpc.ToStatus(err)
+		return nil, err
 	}
 	state := a.node.MetaState()
 	res := &nodev1.GetSchemaHistoryResponse{History: proto.CloneOf(h.Stored()), Format: state.GetActiveFormat(), Unresumed: metastate.LatestRestore(state).GetPaused()}
@@ -58,19 +55,7 @@ func (a *admin) GetSchemaHistory(ctx context.Context, req *nodev1.GetSchemaHisto
 	return res, nil
 }
 
-// AcceptKinds implements AdminService. If the request names another node, the call is forwarded to that node.
+// AcceptKinds implements AdminService.
 func (a *admin) AcceptKinds(ctx context.Context, req *nodev1.AcceptKindsRequest) (*nodev1.AcceptKindsResponse, error) {
-	if node := req.GetNode(); node != a.node.ID {
-		if a.node.MetaState().GetNodes()[node] == nil {
-			return nil, rpc.ToStatus(model.Errorf(model.Invalid, `there is no node %q: see "writ cluster nodes"`, rpc.ShortText(node, 64)))
-		}
-		return forwardToNode(ctx, a, node, req, nodev1.AdminServiceClient.AcceptKinds)
-	}
-	// Drop the call's metadata, which may mark the call as already forwarded. Accept must be able to forward
-	// its own request to the meta group's leader.
-	res, err := a.node.Schemas.Accept(metadata.NewIncomingContext(ctx, nil), req)
-	if _, isStatus := status.FromError(err); isStatus {
-		return res, err
-	}
-	return nil, rpc.ToStatus(err)
+	return a.node.Schemas.Accept(ctx, req)
 }

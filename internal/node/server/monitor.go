@@ -10,7 +10,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -18,14 +17,14 @@ import (
 // connections to other nodes.
 type monitorService struct {
 	nodev1.UnimplementedMonitorServiceServer
-	node *Server
+	*member
 }
 
 // askNodes calls a function for all nodes at once, and returns the results in the order of the nodes' names.
 func askNodes[T any](ctx context.Context, node *Server, ask func(ctx context.Context, name string) T) ([]T, error) {
 	entries := node.MetaState().GetNodes()
 	if len(entries) == 0 {
-		return nil, rpc.ToStatus(node.ErrNotFormed())
+		return nil, node.ErrNotFormed()
 	}
 	ctx, cancel := context.WithTimeout(ctx, peerWait)
 	defer cancel()
@@ -57,8 +56,8 @@ func (s monitorService) Activity(ctx context.Context, req *nodev1.ActivityReques
 
 // OwnActivity implements MonitorService.
 func (s monitorService) OwnActivity(_ context.Context, req *nodev1.OwnActivityRequest) (*nodev1.NodeActivity, error) {
-	if err := (security{node: s.node}).checkCluster(req.GetClusterId()); err != nil {
-		return nil, rpc.ToStatus(err)
+	if err := s.node.checkCluster(req.GetClusterId()); err != nil {
+		return nil, err
 	}
 	return s.own(req), nil
 }
@@ -94,8 +93,8 @@ func (s monitorService) Application(ctx context.Context, req *nodev1.Application
 
 // OwnApplication implements MonitorService.
 func (s monitorService) OwnApplication(_ context.Context, req *nodev1.OwnApplicationRequest) (*nodev1.NodeApplication, error) {
-	if err := (security{node: s.node}).checkCluster(req.GetClusterId()); err != nil {
-		return nil, rpc.ToStatus(err)
+	if err := s.node.checkCluster(req.GetClusterId()); err != nil {
+		return nil, err
 	}
 	return s.ownApplication(req.GetRequest()), nil
 }
@@ -108,9 +107,8 @@ func (s monitorService) ownApplication(req *nodev1.ApplicationRequest) *nodev1.N
 
 // OwnAttempts implements MonitorService.
 func (s monitorService) OwnAttempts(ctx context.Context, req *nodev1.OwnAttemptsRequest) (*nodev1.OwnAttemptsResponse, error) {
-	if err := (security{node: s.node}).checkCluster(req.GetClusterId()); err != nil {
-		return nil, rpc.ToStatus(err)
+	if err := s.node.checkCluster(req.GetClusterId()); err != nil {
+		return nil, err
 	}
-	res, err := s.node.HoldForStop(ctx, req.GetStoppingNode())
-	return res, rpc.ToStatus(err)
+	return s.HoldForStop(ctx, req.GetStoppingNode())
 }

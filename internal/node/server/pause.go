@@ -8,7 +8,6 @@ import (
 
 	"writ/base/model"
 	"writ/base/textutil"
-	"writ/internal/node/localnode"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -41,8 +40,6 @@ func Pause(s *nodev1.MetaState, req *nodev1.PauseDestinationRequest, findKinds f
 // PauseDestination implements AdminService. It records the pause in the meta state instead of pausing each
 // lane, because a burst of events can open lanes faster than they could be paused.
 func (a *admin) PauseDestination(ctx context.Context, req *nodev1.PauseDestinationRequest) (*nodev1.PauseDestinationResponse, error) {
-	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.PauseDestination, func(p *localnode.Parts) (*nodev1.PauseDestinationResponse, error) {
-		err := p.Meta.Update(ctx, func(s *nodev1.MetaState) error { return Pause(s, req, a.findKinds) })
-		return &nodev1.PauseDestinationResponse{Paused: p.Meta.State().GetPaused()}, err
-	})
+	err := a.Meta.Update(ctx, func(s *nodev1.MetaState) error { return Pause(s, req, a.findKinds) })
+	return &nodev1.PauseDestinationResponse{Paused: a.Meta.State().GetPaused()}, err
 }

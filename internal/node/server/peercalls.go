@@ -1,11 +1,9 @@
 package server
 
 import (
-	"cmp"
 	"context"
 
 	"writ/base/model"
-	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -22,7 +20,7 @@ func ask[Req, Resp any](ctx context.Context, n *Server, node string, req *Req,
 	case "":
 		return nil, model.Errorf(model.NotExecuted, "there is no leader just now: see \"writ cluster status\"")
 	case n.ID:
-		return here(control{n}, ctx, req)
+		return here(control{n.member}, ctx, req)
 	}
 	return there(ctx, node, req)
 }
@@ -41,20 +39,7 @@ func askLeader[Req, Resp any](ctx context.Context, n *Server, shard uint32, req 
 }
 
 // control implements gateway.Control, which answers the calls of other nodes.
-type control struct{ node *Server }
-
-func (c control) errNotLeading(shard uint32) error {
-	return model.Errorf(model.NotExecuted, "node %s does not lead shard %d", c.node.ID, shard)
-}
-
-// ledStore returns a shard's store after a read barrier. It fails unless this node leads the shard.
-func (c control) ledStore(ctx context.Context, shard uint32) (*persistence.Store, error) {
-	store, err := (&admin{node: c.node}).storeIfLeading(ctx, shard)
-	if store == nil {
-		return nil, cmp.Or(err, c.errNotLeading(shard))
-	}
-	return store, nil
-}
+type control struct{ *member }
 
 // Promise implements gateway.Control.
 func (c control) Promise(ctx context.Context, req *nodev1.PromiseRequest) (*nodev1.PromiseResponse, error) {
@@ -63,21 +48,13 @@ func (c control) Promise(ctx context.Context, req *nodev1.PromiseRequest) (*node
 
 // Register implements gateway.Control.
 func (c control) Register(ctx context.Context, req *nodev1.RegisterRequest) (*nodev1.RegisterResponse, error) {
-	p := c.node.Parts()
-	if p == nil {
-		return nil, c.node.ErrNotFormed()
-	}
-	return p.Controller.Register(ctx, req)
+	return c.Controller.Register(ctx, req)
 }
 
 // Report implements gateway.Control.
 func (c control) Report(_ context.Context, req *nodev1.ReportRequest) (*nodev1.ReportResponse, error) {
-	p := c.node.Parts()
-	if p == nil {
-		return nil, c.node.ErrNotFormed()
-	}
-	report := p.Report()
-	report.Apps = c.node.ownApps(p)
+	report := c.Parts.Report()
+	report.Apps = c.node.ownApps()
 	report.StaleSeeds = req.GetWithoutNode() != "" && c.node.StaleSeeds(req.GetWithoutNode()) != ""
 	if req.GetWorkers() {
 		report.Apps.Connections = c.node.ownWorkers()
@@ -104,14 +81,10 @@ func (c control) LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest
 // It then also returns the hash of the replica's state at that record.
 func (c control) ReplicaStatus(ctx context.Context, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error) {
 	if req.CaughtUpThrough != nil {
-		waiting, err := c.node.shardWaitsFor(ctx, req.GetShard(), req.GetCaughtUpThrough())
+		waiting, err := c.shardWaitsFor(ctx, req.GetShard(), req.GetCaughtUpThrough())
 		return &nodev1.ReplicaStatusResponse{Node: c.node.ID, WaitingFor: waiting}, err
 	}
-	p := c.node.Parts()
-	if p == nil {
-		return nil, c.node.ErrNotFormed()
-	}
-	r := p.Host.Replica(req.GetShard())
+	r := c.Host.Replica(req.GetShard())
 	if r == nil {
 		return nil, model.Errorf(model.NotExecuted, "node %s holds no replica of shard %d", c.node.ID, req.GetShard())
 	}

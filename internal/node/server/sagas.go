@@ -18,7 +18,6 @@ import (
 	"writ/actors/sink"
 	"writ/base/model"
 	"writ/base/record"
-	"writ/base/rpc"
 	"writ/base/textutil"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -39,15 +38,7 @@ const (
 
 // ListSagas implements AdminService.
 func (a *admin) ListSagas(ctx context.Context, req *nodev1.ListSagasRequest) (*nodev1.ListSagasResponse, error) {
-	store, err := a.storeIfLeading(ctx, req.GetShard())
-	if err != nil {
-		return nil, rpc.ToStatus(err)
-	}
-	if store == nil {
-		return forwardUnary(ctx, a, req.GetShard(), req, nodev1.AdminServiceClient.ListSagas)
-	}
-	res, err := a.node.listSagas(store, req)
-	return res, rpc.ToStatus(err)
+	return a.listSagas(ctx, req)
 }
 
 // shardSagas asks a shard's leader for a page of its sagas, on this node's own behalf.
@@ -58,17 +49,17 @@ func (s *Server) shardSagas(ctx context.Context, filter *nodev1.ListSagasRequest
 
 // ShardSagas implements gateway.Control.
 func (c control) ShardSagas(ctx context.Context, req *nodev1.ShardSagasRequest) (*nodev1.ListSagasResponse, error) {
-	store, err := c.ledStore(ctx, req.GetRequest().GetShard())
+	return c.listSagas(ctx, req.GetRequest())
+}
+
+func (m *member) listSagas(ctx context.Context, req *nodev1.ListSagasRequest) (*nodev1.ListSagasResponse, error) {
+	store, err := m.ledStore(ctx, req.GetShard())
 	if err != nil {
 		return nil, err
 	}
-	return c.node.listSagas(store, req.GetRequest())
-}
-
-func (s *Server) listSagas(store *persistence.Store, req *nodev1.ListSagasRequest) (*nodev1.ListSagasResponse, error) {
 	l := sagaListing{
-		store: store, registry: s.Registry, restore: s.Parts().Restore(), now: s.Clocks.ClusterTime(),
-		meta: s.MetaState(), req: req, counts: map[string]*nodev1.SagaCount{},
+		store: store, registry: m.node.Registry, restore: m.Restore(), now: m.node.Clocks.ClusterTime(),
+		meta: m.Meta.State(), req: req, counts: map[string]*nodev1.SagaCount{},
 	}
 	if err := l.run(); err != nil {
 		return nil, err

@@ -32,6 +32,7 @@ import (
 type Server struct {
 	*localnode.Node
 	Deps
+	member   *member
 	catchUps catchUps
 	// Refusals holds the limits of apps and definitions that have refused a change on this node.
 	Refusals problem.Refusals
@@ -72,22 +73,39 @@ type Deps struct {
 
 // New returns a server that cannot answer calls until Register is called. Construction takes two steps
 // because several of the server's dependencies need the server to reach other nodes.
-func New(node *localnode.Node) *Server { return &Server{Node: node} }
+func New(node *localnode.Node) *Server {
+	s := &Server{Node: node}
+	s.member = &member{node: s}
+	return s
+}
+
+// member is the node with the parts that it has in a cluster. The services are built on it. Their methods can rely on
+// the parts, unless package auth lists them for a node that is not a member yet.
+type member struct {
+	*localnode.Parts
+	node *Server
+}
+
+// UseParts gives the services their parts, and loads the deployed apps. Call it before [localnode.Node.SetParts], which lets
+// the services' calls in.
+func (s *Server) UseParts(p *localnode.Parts) {
+	s.member.Parts = p
+	s.SyncApps()
+}
 
 // Register gives the server its dependencies, and adds its gRPC services to r.
 func (s *Server) Register(r grpc.ServiceRegistrar, deps Deps) {
 	s.Deps = deps
-	a := &admin{node: s}
-	nodev1.RegisterAdminServiceServer(r, a)
-	nodev1.RegisterSecurityServiceServer(r, security{node: s})
-	nodev1.RegisterBackupServiceServer(r, &backupService{admin: a, node: s, backupServer: backup.NewServer(s.Replicas, s.Tasks)})
-	nodev1.RegisterMonitorServiceServer(r, monitorService{node: s})
+	nodev1.RegisterAdminServiceServer(r, &admin{member: s.member})
+	nodev1.RegisterSecurityServiceServer(r, security{member: s.member})
+	nodev1.RegisterBackupServiceServer(r, &backupService{member: s.member, backupServer: backup.NewServer(s.Replicas, s.Tasks)})
+	nodev1.RegisterMonitorServiceServer(r, monitorService{member: s.member})
 	sourcev1.RegisterSourceServiceServer(r, &sourceService{node: s})
 	writv1.RegisterGuaranteeServiceServer(r, &guaranteeService{node: s})
 }
 
 // PeerService returns the handler for the calls by which other nodes form and manage the cluster.
-func (s *Server) PeerService() gateway.Control { return control{s} }
+func (s *Server) PeerService() gateway.Control { return control{s.member} }
 
 // Reporter returns an adapter through which package cluster asks any node, including this one, about its
 // replicas.
@@ -98,7 +116,7 @@ func (s *Server) CrashMeta() crashloop.Meta { return crashMeta{s} }
 
 // KeysCluster returns an adapter through which keys.Watch compares the certificates, gossip keys and tokens
 // of all nodes.
-func (s *Server) KeysCluster() keys.Cluster { return security{node: s} }
+func (s *Server) KeysCluster() keys.Cluster { return security{member: s.member} }
 
 // VerifyCluster returns an adapter through which the audit (package verify) reaches other shards and
 // replicas.
@@ -106,5 +124,5 @@ func (s *Server) VerifyCluster() verify.Cluster { return verifyCluster{reporter{
 
 // WriteAuditLog appends entries to the cluster's audit log.
 func (s *Server) WriteAuditLog(ctx context.Context, entries []*nodev1.Order) error {
-	return security{node: s}.write(ctx, entries)
+	return security{member: s.member}.write(ctx, entries)
 }

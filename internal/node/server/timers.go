@@ -9,7 +9,6 @@ import (
 	"writ/actors"
 	"writ/base/model"
 	"writ/base/record"
-	"writ/base/rpc"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -198,19 +197,5 @@ func timerInfo(t timerAt, now int64) *nodev1.TimerInfo {
 
 // ChangeTimer implements AdminService.
 func (a *admin) ChangeTimer(ctx context.Context, req *nodev1.ChangeTimerRequest) (*nodev1.ChangeTimerResponse, error) {
-	return atOwner(ctx, a, model.RefOf(req.GetEntity()), func(shard uint32) (*nodev1.ChangeTimerResponse, error) { return a.changeTimer(ctx, shard, req) })
-}
-
-func (a *admin) changeTimer(ctx context.Context, shard uint32, req *nodev1.ChangeTimerRequest) (*nodev1.ChangeTimerResponse, error) {
-	p, leadership, err := a.leading(shard)
-	if err != nil {
-		return nil, rpc.ToStatus(err)
-	}
-	if leadership == nil {
-		return forwardUnary(ctx, a, shard, req, nodev1.AdminServiceClient.ChangeTimer)
-	}
-	if err := p.Runtime.ChangeTimer(ctx, shard, req); err != nil {
-		return nil, rpc.ToStatus(err)
-	}
-	return &nodev1.ChangeTimerResponse{}, nil
+	return &nodev1.ChangeTimerResponse{}, a.Runtime.ChangeTimer(ctx, a.shardFor(req.GetEntity()), req)
 }

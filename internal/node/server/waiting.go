@@ -22,7 +22,7 @@ func (c control) CountWaiting(ctx context.Context, req *nodev1.CountWaitingReque
 		return nil, err
 	}
 	events := 0
-	err = (&admin{node: c.node}).lanes(req.GetShard(), store).Outbox(&nodev1.ListOutboxRequest{Limit: maxListed}, func(event *nodev1.OutboxRow) error {
+	err = c.lanes(req.GetShard(), store).Outbox(&nodev1.ListOutboxRequest{Limit: maxListed}, func(event *nodev1.OutboxRow) error {
 		events++
 		counted.AddWaiting(nil, []*nodev1.OutboxRow{event})
 		return ctx.Err()

@@ -5,15 +5,14 @@ import (
 	"slices"
 	"time"
 
-	"writ/internal/node/localnode"
 	"writ/internal/services/guarantee"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 // addProblems adds the problems that all nodes report to a status.
-func (s *Server) addProblems(ctx context.Context, p *localnode.Parts, res *nodev1.StatusResponse) {
+func (s *Server) addProblems(ctx context.Context, res *nodev1.StatusResponse) {
 	service := &guaranteeService{node: s}
-	views, silent := service.others(ctx, p)
+	views, silent := service.others(ctx)
 	views = slices.Insert(views, 0, s.Guarantee())
 	res.Problems = guarantee.MergeProblems(views, silent, time.Now())
 }
