@@ -101,6 +101,7 @@ func testUpgrade(t *testing.T, old, next string, from, to uint32) {
 		order("nothing to do", 0)
 		roll(next, nodes[0])
 		r.readAcrossVersions(ctx, nodes[0], nodes[1:]...)
+		r.operateAcrossVersions(ctx, nodes[0], old, next)
 		order("n2, n3", 1)
 		says(fmt.Sprintf("active format %d: not all nodes read %d yet", from, to))
 		roll(next, nodes[1:]...)
@@ -114,6 +115,7 @@ func testUpgrade(t *testing.T, old, next string, from, to uint32) {
 	}
 	phase("back", func() {
 		roll(old, nodes[1])
+		r.operateAcrossVersions(ctx, nodes[1], old, next)
 		order("n2", 1)
 		roll(old, nodes[0], nodes[2])
 	})
