@@ -23,8 +23,8 @@ type appsCommand struct {
 }
 
 type appsListCommand struct {
-	target `embed:""`
-	JSON   bool `name:"json" help:"Print one JSON object with all apps."`
+	target      `embed:""`
+	reportFlags `embed:"" set:"json=one JSON object with all apps"`
 }
 
 // appJSON describes one app in the output of --json. Workers and NextWorkers hold the number of workers per
@@ -41,11 +41,10 @@ type appJSON struct {
 	Processes   []workerJSON      `json:"worker_processes,omitempty"`
 }
 
-// Run implements the subcommand.
-func (c *appsListCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	infos, err := askForApps(ctx, cluster, &nodev1.ListAppsRequest{Workers: true})
+func (c *appsListCommand) report(ctx context.Context, std streams) (any, error) {
+	infos, err := listApps(ctx, c.cluster, &nodev1.ListAppsRequest{Workers: true})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	all := map[string]appJSON{}
 	for name, info := range infos {
@@ -54,9 +53,6 @@ func (c *appsListCommand) Run(ctx context.Context, std streams, cluster *admincl
 			info.GetKinds(), app.GetCurrent().GetHash(), app.GetPrevious().GetHash(), app.GetNext().GetHash(), app.GetMinWorkers(),
 			info.GetCurrentWorkers(), info.GetNextWorkers(), info.GetProblems(), describeWorkers(info),
 		}
-	}
-	if c.JSON {
-		return printJSON(std.out, all)
 	}
 	if len(all) == 0 {
 		fmt.Fprintln(std.out, "No app is deployed.")
@@ -74,10 +70,10 @@ func (c *appsListCommand) Run(ctx context.Context, std streams, cluster *admincl
 			fmt.Fprintf(std.out, "  PROBLEM   %s: %s\n", oneLine(node), oneLine(app.Problems[node]))
 		}
 		if err := printWorkers(std.out, app.Processes); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	return nil
+	return all, nil
 }
 
 type appsRemoveCommand struct {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -13,34 +14,25 @@ import (
 
 // auditCommand checks the consistency of the cluster's stored data.
 type auditCommand struct {
-	target `embed:""`
-	Deep   bool          `help:"List all findings (up to 1,000 lanes per shard) instead of the first 20, and include those of the background auditors."`
-	JSON   bool          `name:"json" help:"Print one JSON object."`
-	Wait   time.Duration `default:"10s" help:"How long to wait for in-flight events, and then for elections and for replicas that are catching up. A node that is down is awaited for at most 3s."`
+	target      `embed:""`
+	Deep        bool `help:"List all findings (up to 1,000 lanes per shard) instead of the first 20, and include those of the background auditors."`
+	reportFlags `embed:""`
+	Wait        time.Duration `default:"10s" help:"How long to wait for in-flight events, and then for elections and for replicas that are catching up. A node that is down is awaited for at most 3s."`
 }
 
 // findingsShown is the number of findings that are listed without --deep.
 const findingsShown = 20
 
-// Run implements the subcommand.
-func (c *auditCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
-	report, err := c.audit(ctx, std, admin)
+func (c *auditCommand) report(ctx context.Context, std streams) (any, error) {
+	report, err := c.audit(ctx, std, c.cluster.Admin())
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if !c.Deep && len(report.Findings) > findingsShown {
 		more := len(report.Findings) - findingsShown
 		report.Findings = append(report.Findings[:findingsShown:findingsShown], fmt.Sprintf("and %d more: see --deep", more))
 	}
-	if c.JSON {
-		err = printJSON(std.out, report)
-	} else {
-		err = printAudit(std.out, report)
-	}
-	if err == nil && !report.OK {
-		err = errSilent
-	}
-	return err
+	return report, cmp.Or(printAudit(std.out, report), failUnless(report.OK))
 }
 
 func (c *auditCommand) audit(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (*adminclient.AuditReport, error) {

@@ -72,11 +72,10 @@ func (p *backupPoint) verify(ctx context.Context, std streams, dir string) (*bac
 type backupVerifyCommand struct {
 	backupPoint `embed:""`
 	Scratch     string `placeholder:"DIR" help:"Directory in which the shards are temporarily unpacked, unencrypted. Default: the system's temporary directory."`
-	JSON        bool   `name:"json" help:"Print one JSON object."`
+	reportFlags `embed:""`
 }
 
-// Run implements the subcommand.
-func (c *backupVerifyCommand) Run(ctx context.Context, std streams) error {
+func (c *backupVerifyCommand) report(ctx context.Context, std streams) (any, error) {
 	var cut *backup.Cut
 	var found backup.Content
 	began := false // a wrong --scratch says nothing about the backup
@@ -85,33 +84,29 @@ func (c *backupVerifyCommand) Run(ctx context.Context, std streams) error {
 		cut, found, err = c.verify(ctx, std, dir)
 		return err
 	})
-	switch {
-	case err != nil && began && c.JSON:
-		return errors.Join(err, printJSON(std.out, map[string]any{"sound": false, "error": err.Error()}))
-	case err != nil:
-		return err
-	case c.JSON:
-		return printJSON(std.out, struct {
-			Healthy bool `json:"sound"`
-			backup.Summary
-			backup.Content
-		}{true, cut.Summary(), found})
+	if err != nil && began {
+		return map[string]any{"sound": false, "error": err.Error()}, err
+	} else if err != nil {
+		return nil, err
 	}
 	_, err = fmt.Fprintf(std.out, "backup %s is intact: checksums, state hashes, recounts and lanes agree\ncut at %s; shards: %d, entities: %d, keys: %d, lanes: %d, events in flight: %d\n",
 		cut.ID, cut.Until.Format(backup.TimeLayout), len(cut.Shards), found.Entities, found.Keys, found.Lanes, found.Pending)
-	return err
+	return struct {
+		Healthy bool `json:"sound"`
+		backup.Summary
+		backup.Content
+	}{true, cut.Summary(), found}, err
 }
 
 type backupListCommand struct {
 	backupPlace `embed:""`
-	JSON        bool `name:"json" help:"Print one JSON object."`
+	reportFlags `embed:""`
 }
 
-// Run implements the subcommand.
-func (c *backupListCommand) Run(ctx context.Context, std streams) error {
+func (c *backupListCommand) report(ctx context.Context, std streams) (any, error) {
 	_, l, err := c.list(ctx, std)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	var wrong []error
 	for _, line := range l.Damaged {
@@ -122,22 +117,18 @@ func (c *backupListCommand) Run(ctx context.Context, std streams) error {
 			wrong = append(wrong, fmt.Errorf("backup %s needs files that are missing or have the wrong size: %s", b.ID, strings.Join(b.Missing, ", ")))
 		}
 	}
-	if c.JSON {
-		return errors.Join(append(wrong, printJSON(std.out, l))...)
-	}
-	table := newTable(std.out)
-	fmt.Fprintln(table, "BACKUP\tCUT\tSIZE\tNEW\tDATA\tARCHIVED LOG")
+	table := newTable(std.out, "BACKUP", "CUT", "SIZE", "NEW", "DATA", "ARCHIVED LOG")
 	for _, b := range l.Backups {
 		var spans []string
 		for _, s := range b.Log {
 			spans = append(spans, fmt.Sprintf("%s to %s (%s)", s.From.Format(backup.TimeLayout), s.To.Format(backup.TimeLayout), count(s.Points, "point")))
 		}
-		wrong = append(wrong, row(table, b.ID, b.Until.Format(backup.TimeLayout), sizeText(b.Bytes), sizeText(b.NewBytes), encryption(b.Summary), cmp.Or(strings.Join(spans, ", a gap, "), "-")))
+		table.row(b.ID, b.Until.Format(backup.TimeLayout), sizeText(b.Bytes), sizeText(b.NewBytes), encryption(b.Summary), cmp.Or(strings.Join(spans, ", a gap, "), "-"))
 	}
 	for _, id := range l.Running {
-		wrong = append(wrong, row(table, id, "not finished"))
+		table.row(id, "not finished")
 	}
-	return errors.Join(append(wrong, table.Flush())...)
+	return l, errors.Join(append(wrong, table.Flush())...)
 }
 
 type retentionFlags struct {

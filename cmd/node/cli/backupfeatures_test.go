@@ -350,10 +350,10 @@ func testMoveEndsWhenItsShardSplits(t *testing.T) {
 	c.writ("cluster", "split", "1")
 	s, err := nodev1.NewAdminServiceClient(c.conn()).Status(t.Context(), &nodev1.StatusRequest{})
 	noError(t, err)
-	if _, err := stepsLeft(adminclient.Move{Shard: 1, To: "n1"}, s); err == nil || !strings.Contains(err.Error(), "move its children") {
+	if _, err := (adminclient.Move{Shard: 1, To: "n1"}).Left(s); err == nil || !strings.Contains(err.Error(), "move its children") {
 		t.Errorf("the move of a shard that has split ends with %v", err)
 	}
-	if left, err := stepsLeft(adminclient.Move{Shard: 0, To: "n1"}, s); left != 0 || err != nil {
+	if left, err := (adminclient.Move{Shard: 0, To: "n1"}).Left(s); left != 0 || err != nil {
 		t.Errorf("the move of another shard has %d steps left: %v", left, err)
 	}
 }

@@ -7,55 +7,47 @@ import (
 	"io"
 	"time"
 
-	"writ/internal/tools/adminclient"
 	"writ/internal/tools/bench"
 )
 
 // benchCommand measures a running cluster.
 type benchCommand struct {
-	target     `embed:""`
-	Load       string        `default:"commands" enum:"commands,transfers,events,reads,stale-reads,file" help:"What to measure: commands (deposits), transfers (between random accounts), events (a transfer, until its receiver shows it), reads, stale-reads, or file (as \"writ submit --file\" sends it)."`
-	Lines      int           `default:"50000" help:"Number of commands in the file for --load file. The whole file is sent once."`
-	Unary      bool          `help:"Use one gRPC call per command, as clients in other languages usually do."`
-	Clients    int           `default:"64" help:"Number of concurrent clients, each with one command in flight."`
-	Entities   int           `default:"1000" help:"Number of accounts, chosen at random. Use 1 to measure a hot entity."`
-	Payload    int           `default:"256" help:"Bytes of free text in each command, 0 to 4096."`
-	Duration   time.Duration `default:"10s" help:"How long to measure."`
-	Warmup     time.Duration `default:"1s" help:"How long to send load before measuring."`
-	Rate       float64       `default:"0" help:"Maximum commands per second across all clients. 0 means no limit."`
-	Open       bool          `help:"Make commands due at --rate, and count their latency from that time, including any wait for a free client."`
-	Every      time.Duration `help:"Also report on each interval of this length."`
-	Duplicates float64       `default:"0.01" help:"Fraction of commands that are sent a second time with the same key."`
-	JSON       bool          `name:"json" help:"Print one JSON object."`
+	target      `embed:""`
+	Load        string        `default:"commands" enum:"commands,transfers,events,reads,stale-reads,file" help:"What to measure: commands (deposits), transfers (between random accounts), events (a transfer, until its receiver shows it), reads, stale-reads, or file (as \"writ submit --file\" sends it)."`
+	Lines       int           `default:"50000" help:"Number of commands in the file for --load file. The whole file is sent once."`
+	Unary       bool          `help:"Use one gRPC call per command, as clients in other languages usually do."`
+	Clients     int           `default:"64" help:"Number of concurrent clients, each with one command in flight."`
+	Entities    int           `default:"1000" help:"Number of accounts, chosen at random. Use 1 to measure a hot entity."`
+	Payload     int           `default:"256" help:"Bytes of free text in each command, 0 to 4096."`
+	Duration    time.Duration `default:"10s" help:"How long to measure."`
+	Warmup      time.Duration `default:"1s" help:"How long to send load before measuring."`
+	Rate        float64       `default:"0" help:"Maximum commands per second across all clients. 0 means no limit."`
+	Open        bool          `help:"Make commands due at --rate, and count their latency from that time, including any wait for a free client."`
+	Every       time.Duration `help:"Also report on each interval of this length."`
+	Duplicates  float64       `default:"0.01" help:"Fraction of commands that are sent a second time with the same key."`
+	reportFlags `embed:""`
 }
 
-// Run implements the subcommand.
-func (c *benchCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+func (c *benchCommand) report(ctx context.Context, std streams) (any, error) {
 	if err := c.validate(); err != nil {
-		return err
+		return nil, err
 	}
-	cluster.Unary = c.Unary
+	c.cluster.Unary = c.Unary
 	config := bench.Config{
 		Load: c.Load, Lines: c.Lines, Clients: c.Clients, Entities: c.Entities, Payload: c.Payload,
 		Duration: c.Duration, Warmup: c.Warmup, Every: c.Every, Rate: c.Rate, Open: c.Open, Duplicates: c.Duplicates,
 	}
-	if !c.JSON {
-		config.OnInterval = func(in bench.Interval) {
-			fmt.Fprintf(std.out, "%6.0f s  %6.0f/s  p50 %.2f ms  p99 %.2f ms\n", in.EndS, in.AckedPerS, in.P50MS, in.P99MS)
-		}
+	config.OnInterval = func(in bench.Interval) {
+		fmt.Fprintf(std.out, "%6.0f s  %6.0f/s  p50 %.2f ms  p99 %.2f ms\n", in.EndS, in.AckedPerS, in.P50MS, in.P99MS)
 	}
-	report, err := bench.Run(ctx, cluster, config)
-	switch {
-	case err != nil:
-	case c.JSON:
-		err = printJSON(std.out, report)
-	default:
-		err = printBench(std.out, report)
+	report, err := bench.Run(ctx, c.cluster, config)
+	if err != nil {
+		return nil, err
 	}
-	if err == nil && (!report.Audit.OK || report.DuplicatesMismatch > 0) {
-		return errors.New("the audit did not pass, so the figures above are not valid")
+	if err = printBench(std.out, report); err == nil && (!report.Audit.OK || report.DuplicatesMismatch > 0) {
+		err = errors.New("the audit did not pass, so the figures above are not valid")
 	}
-	return err
+	return report, err
 }
 
 // maxRate is the highest --rate: one command per nanosecond.

@@ -28,20 +28,17 @@ type chaosCommand struct {
 	File         string         `xor:"load" type:"path" placeholder:"FILE" help:"Send this file of commands as the load. It has one JSON object per line, as for \"writ submit --file\"."`
 	Check        *string        `placeholder:"COMMAND" help:"Shell command that runs after the audit, and exits with 0 if the application's data is right."`
 	Kills        int            `default:"3" help:"Kills at each boundary, from 1 to 100. There are fewer if the load ends first."`
-	Workers      shellCommands  `name:"worker" sep:"none" placeholder:"COMMAND" help:"Shell command that starts the worker of another app. Give it once for each."`
+	Workers      words          `name:"worker" sep:"none" placeholder:"COMMAND" help:"Shell command that starts the worker of another app. Give it once for each."`
 	Definitions  devDefinitions `embed:""`
 	Secrets      string         `type:"path" placeholder:"DIR" help:"Directory of secrets for sinks and sources."`
 	Dir          string         `type:"path" placeholder:"DIR" help:"Keep the logs and the nodes' data in this new or empty directory. Default: a temporary one, which is kept only if the test fails."`
 	Timeout      time.Duration  `default:"10m" help:"Fail if the test takes longer than this."`
 	Strict       bool           `help:"Fail instead of warning, for example if a boundary was never reached."`
 	JSON         bool           `name:"json" help:"Print the result as one JSON object."`
-	Worker       workerCommand  `arg:"" optional:"" help:"The command that starts the app's worker, after \"--\". The app is deployed, and its worker is killed too."`
+	Worker       words          `arg:"" optional:"" help:"The command that starts the app's worker, after \"--\". The app is deployed, and its worker is killed too."`
 	examplesFlag `embed:""`
 	kong.Plugins
 }
-
-// shellCommands is a named type because a plain []string would be split at commas.
-type shellCommands []string
 
 // BeforeApply is a hook of the parser. It refuses an unsuitable system before any flag is checked.
 func (*chaosCommand) BeforeApply() error { return system.CheckServer("chaos") }
@@ -56,19 +53,12 @@ func (c *chaosCommand) Run(ctx context.Context, kinds definers, std streams) err
 		return err
 	}
 	report, err := c.test(ctx, std)
-	switch {
-	case err != nil && c.JSON:
-		return errors.Join(err, printJSON(std.out, chaos.NotStarted(err)))
-	case err != nil:
-	case c.JSON:
-		err = printJSON(std.out, report)
-	default:
-		err = report.Print(std.out)
-	}
-	if err == nil && !report.OK {
-		return errSilent
-	}
-	return err
+	return printResult(std, c.JSON, func(std streams) (any, error) {
+		if err != nil {
+			return chaos.NotStarted(err), err
+		}
+		return report, cmp.Or(report.Print(std.out), failUnless(report.OK))
+	})
 }
 
 // test runs the test. It returns an error only if the test could not start.

@@ -44,44 +44,25 @@ func (c *checkCommand) Run(ctx context.Context, kinds definers, std streams, clu
 	if err != nil {
 		return err
 	}
-	breaking := breakingChanges(report)
-	if c.JSON {
-		err = printJSON(std.out, report)
-	} else {
-		printChanges(std, report)
-	}
-	if err == nil && breaking > 0 {
-		return errSilent
-	}
-	return err
-}
-
-func breakingChanges(report *schema.Report) (n int) {
-	for _, change := range report.Changes {
-		if change.Breaks {
-			n++
-		}
-	}
-	return n
+	return printResult(std, c.JSON, func(std streams) (any, error) { return report, failUnless(printChanges(std, report) == 0) })
 }
 
 // printChanges prints a report, and returns the number of breaking changes.
-func printChanges(std streams, report *schema.Report) int {
+func printChanges(std streams, report *schema.Report) (breaking int) {
 	for _, change := range report.Changes {
 		label := "warning"
 		if change.Breaks {
-			label = "BREAKS "
+			label, breaking = "BREAKS ", breaking+1
 		}
 		fmt.Fprintf(std.out, "%s %s\n", label, oneLine(change.String()))
 	}
-	breaking := breakingChanges(report)
 	fmt.Fprintf(std.out, "%s, %s.\n", textutil.Count(breaking, "breaking change"), textutil.Count(len(report.Changes)-breaking, "warning"))
 	return breaking
 }
 
 func (c *checkCommand) compare(ctx context.Context, cluster *adminclient.Cluster, kinds definers) (*schema.Report, error) {
 	// Include the kinds of the deployed apps, because a node that runs this binary would serve them too.
-	infos, err := listApps(ctx, cluster, true)
+	infos, err := listApps(ctx, cluster, &nodev1.ListAppsRequest{Manifests: true})
 	if err != nil {
 		return nil, err
 	}

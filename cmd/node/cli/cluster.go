@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -37,8 +38,8 @@ type clusterCommand struct {
 
 // statusFlags are the flags of subcommands that print a status.
 type statusFlags struct {
-	target `embed:""`
-	JSON   bool `name:"json" help:"Print one JSON object."`
+	target      `embed:""`
+	reportFlags `embed:""`
 }
 
 // nodeListFlags are the flags of subcommands that list nodes.
@@ -58,32 +59,28 @@ type clusterStatusCommand struct {
 	nodeListFlags `embed:""`
 }
 
-// Run implements the subcommand.
-func (c *clusterStatusCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	s, err := cluster.StatusWith(ctx, &nodev1.StatusRequest{Links: true})
+func (c *clusterStatusCommand) report(ctx context.Context, std streams) (any, error) {
+	s, err := c.cluster.StatusWith(ctx, &nodev1.StatusRequest{Links: true})
 	if err != nil {
-		return err
-	}
-	if c.JSON {
-		return printMessage(std.out, s)
+		return nil, err
 	}
 	if warnIfUnknown(std.out, s) {
 		printProblemList(std.out, s.GetProblems())
-		return printNodes(std.out, s, c.nodes(s))
+		return s, printNodes(std.out, s, c.nodes(s))
 	}
 	fmt.Fprintf(std.out, "cluster %s, %s, %s, replication %d, meta leader %s (as %s sees it)\n",
-		s.GetClusterId(), count(len(c.nodes(s)), "node"), count(len(s.GetMeta().GetShards()), "shard"), s.GetMeta().GetReplication(), or(s.GetMetaLeader(), "unknown"), s.GetNode())
+		s.GetClusterId(), count(len(c.nodes(s)), "node"), count(len(s.GetMeta().GetShards()), "shard"), s.GetMeta().GetReplication(), cmp.Or(s.GetMetaLeader(), "unknown"), s.GetNode())
 	printProblemList(std.out, s.GetProblems())
 	printClockSpread(std.out, s)
 	fmt.Fprintln(std.out, formatLine(s))
-	fmt.Fprintf(std.out, "time zone rules %s (on %s)\n", or(s.GetTimeZones(), "unknown"), s.GetNode())
+	fmt.Fprintf(std.out, "time zone rules %s (on %s)\n", cmp.Or(s.GetTimeZones(), "unknown"), s.GetNode())
 	printSplitStatus(std.out, s)
 	fmt.Fprintln(std.out, restoredLine(s.GetMeta()))
 	if err := printNodes(std.out, s, c.nodes(s)); err != nil {
-		return err
+		return nil, err
 	}
 	fmt.Fprintln(std.out)
-	return printShards(std.out, s)
+	return s, printShards(std.out, s)
 }
 
 // warnIfUnknown prints a line and returns true if the node does not know its cluster, which would otherwise look empty.
@@ -91,7 +88,7 @@ func warnIfUnknown(w io.Writer, s *nodev1.StatusResponse) bool {
 	if len(s.GetMeta().GetNodes()) > 0 {
 		return false
 	}
-	fmt.Fprintf(w, "cluster %s: its nodes, shards and format are unknown (as %s sees it), and \"writ health\" says why\n", or(s.GetClusterId(), "unknown"), s.GetNode())
+	fmt.Fprintf(w, "cluster %s: its nodes, shards and format are unknown (as %s sees it), and \"writ health\" says why\n", cmp.Or(s.GetClusterId(), "unknown"), s.GetNode())
 	return true
 }
 
@@ -129,17 +126,13 @@ type clusterNodesCommand struct {
 	nodeListFlags `embed:""`
 }
 
-// Run implements the subcommand.
-func (c *clusterNodesCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	s, err := cluster.Status(ctx)
+func (c *clusterNodesCommand) report(ctx context.Context, std streams) (any, error) {
+	s, err := c.cluster.Status(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	warnIfUnknown(std.err, s)
-	if c.JSON {
-		return printMessage(std.out, s.GetMeta())
-	}
-	return printNodes(std.out, s, c.nodes(s))
+	return s.GetMeta(), printNodes(std.out, s, c.nodes(s))
 }
 
 // clusterShardsCommand lists the shards and their replicas.
@@ -147,17 +140,13 @@ type clusterShardsCommand struct {
 	statusFlags `embed:""`
 }
 
-// Run implements the subcommand.
-func (c *clusterShardsCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	s, err := cluster.Status(ctx)
+func (c *clusterShardsCommand) report(ctx context.Context, std streams) (any, error) {
+	s, err := c.cluster.Status(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	warnIfUnknown(std.err, s)
-	if c.JSON {
-		return printMessage(std.out, s)
-	}
-	return printShards(std.out, s)
+	return s, printShards(std.out, s)
 }
 
 func printNodes(w io.Writer, s *nodev1.StatusResponse, names []string) error {
@@ -174,14 +163,11 @@ func printNodes(w io.Writer, s *nodev1.StatusResponse, names []string) error {
 	for _, sh := range s.GetShards() {
 		leads[sh.GetLeader()]++
 	}
-	table := newTable(w)
-	fmt.Fprintln(table, "NODE\tSTATE\tALIVE\tZONE\tREPLICAS\tLEADS\tMETA\tFORMATS\tGRPC\tINCARNATION\tBUILD")
+	table := newTable(w, "NODE", "STATE", "ALIVE", "ZONE", "REPLICAS", "LEADS", "META", "FORMATS", "GRPC", "INCARNATION", "BUILD")
 	for _, name := range names {
 		n, m := s.GetMeta().GetNodes()[name], members[name]
-		if err := row(table, name, strings.ToLower(n.GetState().String()), yesNo(m.GetAlive()),
-			or(n.GetZone(), "-"), replicas[name], leads[name], metaRole(s, name), formatRange(n.GetFormatMax()), or(m.GetGrpc(), "-"), n.GetIncarnation(), or(m.GetBuild(), "-")); err != nil {
-			return err
-		}
+		table.row(name, strings.ToLower(n.GetState().String()), yesNo(m.GetAlive()),
+			cmp.Or(n.GetZone(), "-"), replicas[name], leads[name], metaRole(s, name), formatRange(n.GetFormatMax()), cmp.Or(m.GetGrpc(), "-"), n.GetIncarnation(), cmp.Or(m.GetBuild(), "-"))
 	}
 	return table.Flush()
 }
@@ -202,8 +188,7 @@ func printShards(w io.Writer, s *nodev1.StatusResponse) error {
 	for _, sh := range slices.Concat(s.GetShards(), s.GetChildren()) {
 		local[sh.GetShard()] = sh
 	}
-	table := newTable(w)
-	fmt.Fprintln(table, "SHARD\tLEADER\tPREFERRED\tTERM\tREPLICAS\tVOTERS\tLEARNERS\tAPPLIED\tRANGE\tSTATE")
+	table := newTable(w, "SHARD", "LEADER", "PREFERRED", "TERM", "REPLICAS", "VOTERS", "LEARNERS", "APPLIED", "RANGE", "STATE")
 	places, sealed := withChildren(s.GetMeta(), local)
 	for _, p := range places {
 		placed := make([]string, 0, len(p.GetReplicas()))
@@ -211,7 +196,7 @@ func printShards(w io.Writer, s *nodev1.StatusResponse) error {
 			placed = append(placed, r.GetNode())
 		}
 		sh := local[p.GetShard()]
-		state := or(sh.GetState(), "elsewhere")
+		state := cmp.Or(sh.GetState(), "elsewhere")
 		if sealed[p.GetShard()] {
 			state = "sealed"
 		} else if state == "serving" && sh.GetLeader() == "" {
@@ -220,11 +205,9 @@ func printShards(w io.Writer, s *nodev1.StatusResponse) error {
 		if sh.GetReason() != "" {
 			state += ": " + sh.GetReason()
 		}
-		if err := row(table, p.GetShard(), or(sh.GetLeader(), "-"), or(p.GetPreferred(), "-"), sh.GetTerm(),
-			strings.Join(placed, ","), or(strings.Join(sh.GetVoters(), ","), "-"), or(strings.Join(sh.GetLearners(), ","), "-"), sh.GetAppliedIndex(),
-			fmt.Sprintf("%04x-%04x", p.GetRangeFirst()>>48, p.GetRangeLast()>>48), state); err != nil {
-			return err
-		}
+		table.row(p.GetShard(), cmp.Or(sh.GetLeader(), "-"), cmp.Or(p.GetPreferred(), "-"), sh.GetTerm(),
+			strings.Join(placed, ","), cmp.Or(strings.Join(sh.GetVoters(), ","), "-"), cmp.Or(strings.Join(sh.GetLearners(), ","), "-"), sh.GetAppliedIndex(),
+			fmt.Sprintf("%04x-%04x", p.GetRangeFirst()>>48, p.GetRangeLast()>>48), state)
 	}
 	if err := table.Flush(); err != nil {
 		return err
@@ -236,13 +219,6 @@ func printShards(w io.Writer, s *nodev1.StatusResponse) error {
 		fmt.Fprintln(w, "\nA quarantined replica is replaced immediately. If the replacement is also damaged, the next one is created after --dead-grace (default 5m). Check the node's disk.")
 	}
 	return nil
-}
-
-func or(text, otherwise string) string {
-	if text == "" {
-		return otherwise
-	}
-	return text
 }
 
 func yesNo(b bool) string {

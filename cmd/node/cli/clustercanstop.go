@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"time"
@@ -33,43 +32,34 @@ type canStopResult struct {
 // canStopRetry is the pause between two checks with --wait.
 const canStopRetry = 500 * time.Millisecond
 
-// Run implements the subcommand.
-func (c *clusterCanStopCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+func (c *clusterCanStopCommand) report(ctx context.Context, std streams) (any, error) {
 	if c.Node == "" || c.Wait < 0 || c.Reserve < 0 {
-		return &exitcode.UsageError{Err: errors.New("give the name of a node, and a --wait and a --reserve that are not negative")}
+		return nil, usage("give the name of a node, and a --wait and a --reserve that are not negative")
 	}
 	if c.Holder == "" {
 		c.Holder, _ = os.Hostname() // the cluster refuses an empty name
 	}
 	if c.Release {
-		if _, err := c.reserve(ctx, cluster); err != nil {
-			return err
-		}
-		if c.JSON {
-			return printJSON(std.out, canStopResult{c.Node, false, []string{}})
+		if _, err := c.reserve(ctx, c.cluster); err != nil {
+			return nil, err
 		}
 		fmt.Fprintf(std.out, "%s has no reservation for %s any more\n", c.Holder, c.Node)
-		return nil
+		return canStopResult{c.Node, false, []string{}}, nil
 	}
-	check, err := c.await(ctx, cluster)
+	check, err := c.await(ctx, c.cluster)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	switch {
-	case c.JSON:
-		err = printJSON(std.out, canStopResult{c.Node, check.GetCanStop(), append([]string{}, check.GetReasons()...)})
-	case check.GetCanStop():
+	result := canStopResult{c.Node, check.GetCanStop(), append([]string{}, check.GetReasons()...)}
+	if result.CanStop {
 		fmt.Fprintf(std.out, "%s can stop\n", c.Node)
-	default:
-		fmt.Fprintf(std.out, "%s cannot stop now:\n", c.Node)
-		for _, reason := range check.GetReasons() {
-			fmt.Fprintf(std.out, "  %s\n", oneLine(reason))
-		}
+		return result, nil
 	}
-	if err == nil && !check.GetCanStop() {
-		return &exitcode.StatusError{Err: errSilent, Status: exitcode.Rejected}
+	fmt.Fprintf(std.out, "%s cannot stop now:\n", c.Node)
+	for _, reason := range result.Reasons {
+		fmt.Fprintf(std.out, "  %s\n", oneLine(reason))
 	}
-	return err
+	return result, &exitcode.StatusError{Err: errSilent, Status: exitcode.Rejected}
 }
 
 // await repeats the check until the node can stop or --wait has passed, and returns the last result.

@@ -5,12 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
 	"writ/base/syncutil"
 	"writ/internal/api/route"
+	"writ/internal/tools/adminclient"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
@@ -181,10 +181,9 @@ func (c *clusterCompactCommand) formerHolders(ctx context.Context, replicas []co
 	if err != nil {
 		return nil, fmt.Errorf("the shard files are compacted, but the logs are not purged: %w", err)
 	}
-	nodes := s.GetMeta().GetNodes()
-	for _, name := range slices.Sorted(maps.Keys(nodes)) {
+	for _, name := range adminclient.NodeNames(s) {
 		switch {
-		case nodes[name].GetState() == nodev1.NodeEntry_REMOVED, len(c.Node) > 0 && !slices.Contains(c.Node, name):
+		case len(c.Node) > 0 && !slices.Contains(c.Node, name):
 		case slices.ContainsFunc(replicas, func(r compactedReplica) bool { return r.Node == name }):
 		case slices.ContainsFunc(s.GetMembers(), func(m *nodev1.MemberStatus) bool { return m.GetName() == name && m.GetAlive() }):
 			list = append(list, compactedReplica{Node: name})

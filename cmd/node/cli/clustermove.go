@@ -9,8 +9,6 @@ import (
 
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/sharding/cluster"
-	"writ/sharding/shardmap"
 )
 
 // waitFlags set how long a subcommand waits for its operation, and how it prints the result.
@@ -46,10 +44,10 @@ type clusterDrainCommand struct {
 }
 
 func (c *clusterDrainCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
-	if c.Undo { // do not wait for the node to get its leaderships back, which happens gradually
-		return c.setState(ctx, std, c.Node, nodev1.NodeEntry_ACTIVE, nil)
+	if c.Undo {
+		return c.setState(ctx, std, c.Node, nodev1.NodeEntry_ACTIVE)
 	}
-	return c.setState(ctx, std, c.Node, nodev1.NodeEntry_DRAINING, adminclient.DrainLeft)
+	return c.setState(ctx, std, c.Node, nodev1.NodeEntry_DRAINING)
 }
 
 // clusterRemoveCommand removes a node from the cluster.
@@ -60,9 +58,7 @@ type clusterRemoveCommand struct {
 
 func (c *clusterRemoveCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
 	c.warnOfSeeds(ctx, std)
-	return c.setState(ctx, std, c.Node, nodev1.NodeEntry_REMOVED, func(s *nodev1.StatusResponse, node string) (int, error) {
-		return adminclient.HoldsOf(s, node), nil
-	})
+	return c.setState(ctx, std, c.Node, nodev1.NodeEntry_REMOVED)
 }
 
 // warnOfSeeds names the nodes whose seeds will lead to no member.
@@ -74,76 +70,45 @@ func (c *clusterRemoveCommand) warnOfSeeds(ctx context.Context, std streams) {
 	}
 }
 
-// previewState prints what a change of a node's state would move. Its result has the node's present state.
-func (f *waitFlags) previewState(ctx context.Context, std streams, req *nodev1.SetNodeStateRequest) (any, error) {
-	s, err := statusToPreview(ctx, f.cluster)
-	if err != nil {
+// setState changes a node's state. The result of its preview has the node's present state.
+func (f *waitFlags) setState(ctx context.Context, std streams, node string, state nodev1.NodeEntry_State) (any, error) {
+	plan := f.cluster.PlanNodeState(&nodev1.SetNodeStateRequest{Node: node, State: state})
+	done, err := f.run(ctx, std, plan, "shards moved", nil)
+	if done == nil {
 		return nil, err
 	}
-	if err := cluster.CheckNodeState(s.GetMeta(), req); err != nil {
-		return nil, err
-	}
-	node, left, others := req.GetNode(), 0, 0
-	for name, entry := range s.GetMeta().GetNodes() {
-		if name != node && entry.GetState() != nodev1.NodeEntry_REMOVED {
-			others++
-		}
-	}
-	switch req.GetState() {
-	case nodev1.NodeEntry_REMOVED:
-		left = adminclient.HoldsOf(s, node)
-		fmt.Fprintf(std.out, "would remove %s from %s, counting the meta group; %s would remain, and each shard would have %s\n",
-			node, count(left, "Raft group"), count(others, "node"), count(min(others, int(s.GetMeta().GetReplication())), "replica"))
-	case nodev1.NodeEntry_DRAINING:
-		left = adminclient.LeadsOf(s, node)
-		fmt.Fprintf(std.out, "would drain %s, and move %s\n", node, count(left, "leadership"))
-	case nodev1.NodeEntry_ACTIVE, nodev1.NodeEntry_STATE_UNSPECIFIED:
-		fmt.Fprintf(std.out, "%s would accept replicas and leaderships again\n", node)
-	}
-	state := strings.ToLower(s.GetMeta().GetNodes()[node].GetState().String())
-	return nodeResult{Node: node, State: state, Left: &left}, nil
-}
-
-// setState asks the cluster to set a node's state. It then polls the cluster's status until the function
-// "left", which counts the shards that still have to move, returns 0. If that function is nil, setState does
-// not wait.
-func (f *waitFlags) setState(ctx context.Context, std streams, node string, state nodev1.NodeEntry_State, left func(s *nodev1.StatusResponse, node string) (int, error)) (any, error) {
-	req, leaving := &nodev1.SetNodeStateRequest{Node: node, State: state}, ""
 	if f.DryRun {
-		return f.previewState(ctx, std, req)
+		state, done.Left = plan.Status.GetMeta().GetNodes()[node].GetState(), &plan.Work
 	}
-	if state == nodev1.NodeEntry_REMOVED {
-		leaving = node
-	}
-	w := f.cluster.Observe(leaving)
-	admin, err := w.Connect(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer w.Close()
-	requested, err := admin.SetNodeState(ctx, req)
-	if err != nil {
-		return nil, err
-	}
-	done := adminclient.Progress{Done: true, Left: new(0)}
-	if left != nil {
-		w.Require(requested.GetVersion())
-		done, err = f.await(ctx, std, "shards moved", w, func(s *nodev1.StatusResponse) (int, error) { return left(s, node) })
-	}
-	return nodeResult{Node: node, State: strings.ToLower(state.String()), Progress: done}, printProgress(std, done, err)
+	return nodeResult{Node: node, State: strings.ToLower(state.String()), Progress: *done}, err
 }
 
-// printProgress says how far an operation has come, unless it has failed. It returns err.
-func printProgress(std streams, done adminclient.Progress, err error) error {
-	switch {
-	case err != nil:
-		return err
-	case done.Done:
-		fmt.Fprintln(std.out, "done")
-	default:
+// run previews a plan, or applies it and shows the progress of a step. At each poll it calls poll, if that is not nil,
+// which returns how much of the remaining work is partly done. The result is nil if the plan was refused.
+func (f *waitFlags) run(ctx context.Context, std streams, plan *adminclient.Background, step string, poll func(*tracker) float64) (*adminclient.Progress, error) {
+	if f.DryRun {
+		if err := plan.Check(ctx); err != nil {
+			return nil, err
+		}
+		fmt.Fprintln(std.out, plan.Follows)
+		return &adminclient.Progress{}, nil
+	}
+	total, progress := 0, newTracker(std.err)
+	result, err := plan.Apply(ctx, f.Wait, func(left int) {
+		total = max(total, left)
+		done := float64(total - left)
+		if poll != nil {
+			done += min(poll(progress), float64(left))
+		}
+		progress.set(step, done, total)
+	})
+	progress.end()
+	if err == nil && result.Done {
+		fmt.Fprintln(std.out, cmp.Or(plan.Done, "done"))
+	} else if err == nil {
 		fmt.Fprintln(std.out, "accepted; the operation continues in the background")
 	}
-	return nil
+	return result, err
 }
 
 // clusterMoveCommand moves one replica, or only the leadership.
@@ -155,62 +120,14 @@ type clusterMoveCommand struct {
 }
 
 func (c *clusterMoveCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
-	req := &nodev1.MoveShardRequest{Shard: c.Shard, From: c.From, To: c.To}
-	result := moveResult{Shard: c.Shard, From: c.From, To: c.To, Voters: []string{}}
-	if c.DryRun {
-		s, err := statusToPreview(ctx, c.cluster)
-		if err = cmp.Or(err, cluster.CheckMove(s.GetMeta(), req)); err != nil {
-			return nil, err
-		}
-		what := "the leadership"
-		if c.From != "" {
-			what = "the replica on " + c.From
-		}
-		fmt.Fprintf(std.out, "shard %d: would move %s to %s\n", c.Shard, what, c.To)
-		return result, nil
-	}
-	w := c.cluster.Observe("")
-	admin, err := w.Connect(ctx)
-	if err != nil {
+	plan := c.cluster.PlanMove(adminclient.Move{Shard: c.Shard, From: c.From, To: c.To})
+	done, err := c.run(ctx, std, plan, "steps of the move", nil)
+	if done == nil {
 		return nil, err
 	}
-	defer w.Close()
-	requested, err := admin.MoveShard(ctx, req)
-	if err != nil {
-		return nil, err
+	result := moveResult{Shard: c.Shard, From: c.From, To: c.To, Voters: []string{}, Progress: *done}
+	if now := adminclient.ShardOf(plan.Status, c.Shard); !c.DryRun {
+		result.Leader, result.Voters = now.GetLeader(), append(result.Voters, now.GetVoters()...)
 	}
-	w.Require(requested.GetVersion())
-	move := adminclient.Move{Shard: c.Shard, From: c.From, To: c.To}
-	done, err := c.await(ctx, std, "steps of the move", w, func(s *nodev1.StatusResponse) (int, error) {
-		now := adminclient.ShardOf(s, c.Shard)
-		result.Leader, result.Voters = now.GetLeader(), append([]string{}, now.GetVoters()...)
-		return stepsLeft(move, s)
-	})
-	result.Progress = done
-	return result, printProgress(std, done, err)
-}
-
-// stepsLeft counts the remaining steps of a move. It returns an error if the move can no longer finish.
-func stepsLeft(move adminclient.Move, s *nodev1.StatusResponse) (int, error) {
-	left := move.StepsLeft(adminclient.ShardOf(s, move.Shard))
-	if shards, err := shardmap.Of(s.GetMeta()); err == nil && shardmap.HasSplit(shards, move.Shard) {
-		return left, fmt.Errorf("shard %d has split in the meantime: see writ cluster shards, and move its children instead", move.Shard)
-	}
-	if left > 0 && !move.Planned(s) {
-		return left, fmt.Errorf("the cluster has since placed shard %d differently, to balance replicas and leaderships: see writ cluster shards", move.Shard)
-	}
-	return left, nil
-}
-
-// await polls the cluster's status until the function "left", which counts the remaining work, returns 0, or
-// until --wait has passed. It shows the progress meanwhile.
-func (f *waitFlags) await(ctx context.Context, std streams, what string, w *adminclient.Observer, left func(*nodev1.StatusResponse) (int, error)) (adminclient.Progress, error) {
-	total, progress := 0, newTracker(std.err)
-	defer progress.end()
-	return adminclient.Await(ctx, f.Wait, w.Status, func(s *nodev1.StatusResponse) (int, error) {
-		n, err := left(s)
-		total = max(total, n)
-		progress.set(what, float64(total-n), total)
-		return n, err
-	})
+	return result, err
 }

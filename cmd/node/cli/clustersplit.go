@@ -1,8 +1,8 @@
 package cli
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -42,46 +42,19 @@ func (c *clusterSplitCommand) change(ctx context.Context, std streams, _ nodev1.
 	if err != nil {
 		return nil, err
 	}
-	if c.DryRun {
-		return c.preview(ctx, std, req)
+	if c.Shard != nil || c.To != nil {
+		return c.split(ctx, std, c.cluster.PlanSplit(req))
 	}
-	w := c.cluster.Observe("")
-	admin, err := w.Connect(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer w.Close()
-	res, err := admin.Split(ctx, req)
+	res, err := c.cluster.PlanSplitSettings(req).Run(ctx, c.DryRun)
 	switch {
 	case err != nil:
 		return nil, err
-	case c.Shard != nil || c.To != nil:
-		w.Require(res.GetVersion())
-		return c.follow(ctx, std, w)
-	case c.Cancel:
-		printCancelled(std.out, res)
-	default:
-		fmt.Fprintln(std.out, autoSplitLine(res.GetAuto()))
-	}
-	return res, nil
-}
-
-func (c *clusterSplitCommand) preview(ctx context.Context, std streams, req *nodev1.SplitRequest) (any, error) {
-	s, err := statusToPreview(ctx, c.cluster)
-	if err != nil {
-		return nil, err
-	}
-	res, shards, err := cluster.PreviewSplit(s.GetMeta(), req)
-	switch {
-	case err != nil:
-		return nil, err
-	case c.Cancel:
+	case !c.Cancel:
+		fmt.Fprintln(std.out, c.tense("", "afterwards, ")+autoSplitLine(res.GetAuto()))
+	case c.DryRun:
 		fmt.Fprintf(std.out, "would cancel %s\n", count(len(res.GetCancelled()), "split"))
-	case c.Auto != "":
-		fmt.Fprintln(std.out, "afterwards,", autoSplitLine(res.GetAuto()))
 	default:
-		fmt.Fprintf(std.out, "the cluster would go from %d to %s\n", len(s.GetMeta().GetShards()), count(shards, "shard"))
-		return splitResult{Shards: shards}, nil
+		printCancelled(std.out, res)
 	}
 	return res, nil
 }
@@ -118,34 +91,20 @@ func (c *clusterSplitCommand) request() (*nodev1.SplitRequest, error) {
 // splitReportEvery is the interval between progress reports on slow splits.
 const splitReportEvery = 5 * time.Second
 
-// follow waits until the requested splits have finished, and prints the result. Meanwhile it periodically
-// prints what each split is waiting for.
-func (c *clusterSplitCommand) follow(ctx context.Context, std streams, w *adminclient.Observer) (any, error) {
-	var last *nodev1.MetaState
+// split runs a plan, and periodically prints what each split is waiting for.
+func (c *clusterSplitCommand) split(ctx context.Context, std streams, plan *adminclient.Background) (any, error) {
 	reported := time.Now()
-	total, progress := 0, newTracker(std.err)
-	done, err := adminclient.Await(ctx, c.Wait, w.Status, func(s *nodev1.StatusResponse) (int, error) {
-		last = s.GetMeta()
+	done, err := c.run(ctx, std, plan, "splitting shards", func(progress *tracker) float64 {
 		if time.Since(reported) >= splitReportEvery {
 			reported = time.Now()
-			progress.aside(func() { printSplits(std.err, s) })
+			progress.aside(func() { printSplits(std.err, plan.Status) })
 		}
-		left, err := c.left(last)
-		total = max(total, left)
-		progress.set("splitting shards", float64(total-left)+min(c.copied(s), float64(left)), total)
-		return left, err
+		return c.copied(plan.Status)
 	})
-	progress.end()
-	result := splitResult{Shards: len(last.GetShards()), Progress: done}
-	if done.Done {
-		if c.Shard != nil {
-			low, high := shardmap.Tree(last).Children(*c.Shard)
-			fmt.Fprintf(std.out, "shard %d has split into %d and %d\n", *c.Shard, low, high)
-		}
-		fmt.Fprintf(std.out, "the cluster has %s\n", count(len(last.GetShards()), "shard"))
-		return result, err
+	if done == nil {
+		return nil, err
 	}
-	return result, printProgress(std, done, err)
+	return splitResult{Shards: cmp.Or(plan.Work, len(plan.Status.GetMeta().GetShards())), Progress: *done}, err
 }
 
 // copied adds up how far the requested splits have copied their shards, from 0 to 1 for each.
@@ -163,20 +122,6 @@ func (c *clusterSplitCommand) copied(s *nodev1.StatusResponse) (sum float64) {
 		}
 	}
 	return sum
-}
-
-// left counts the requested splits that have not finished.
-func (c *clusterSplitCommand) left(s *nodev1.MetaState) (left int, err error) {
-	var requested bool
-	if c.To != nil {
-		left, requested = max(0, int(*c.To)-len(s.GetShards())), s.GetSplitTarget() >= *c.To
-	} else if slices.ContainsFunc(s.GetShards(), func(p *nodev1.ShardPlacement) bool { return p.GetShard() == *c.Shard }) {
-		left, requested = 1, slices.ContainsFunc(s.GetSplits(), func(split *nodev1.Split) bool { return split.GetParent() == *c.Shard })
-	}
-	if left > 0 && !requested {
-		return left, errors.New("the split was cancelled, or replaced by another order: see writ cluster status")
-	}
-	return left, nil
 }
 
 func printCancelled(w io.Writer, res *nodev1.SplitResponse) {

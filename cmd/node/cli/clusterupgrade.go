@@ -7,7 +7,6 @@ import (
 	"writ/base/format"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/sharding/cluster"
 )
 
 // clusterUpgradeCommand raises the active format.
@@ -16,12 +15,12 @@ type clusterUpgradeCommand struct {
 	changeFlags `embed:""`
 }
 
-func (c *clusterUpgradeCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
+func (c *clusterUpgradeCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
 	s, err := c.cluster.Status(ctx)
 	if err != nil {
 		return nil, err
 	}
-	res, err := c.upgrade(ctx, admin, s)
+	res, err := c.cluster.PlanUpgrade().Run(ctx, c.DryRun)
 	if err == nil && res.GetTo() >= format.FullRequests {
 		for _, change := range s.GetChangedRequests() {
 			fmt.Fprintln(std.err, oneLine(change))
@@ -40,25 +39,12 @@ func (c *clusterUpgradeCommand) change(ctx context.Context, std streams, admin n
 	return res, err
 }
 
-func (c *clusterUpgradeCommand) upgrade(ctx context.Context, admin nodev1.AdminServiceClient, s *nodev1.StatusResponse) (*nodev1.UpgradeResponse, error) {
-	if !c.DryRun {
-		return admin.Upgrade(ctx, &nodev1.UpgradeRequest{})
-	}
-	if err := adminclient.KnowsShards(s); err != nil {
-		return nil, err
-	}
-	from, to, err := cluster.PreviewUpgrade(s.GetMeta())
-	return &nodev1.UpgradeResponse{From: from, To: to}, err
-}
-
 // formatLine describes the active format, and whether it can be raised.
 func formatLine(s *nodev1.StatusResponse) string {
 	active := max(s.GetMeta().GetActiveFormat(), format.Oldest)
 	oldest, newest := uint32(0), active
-	for _, n := range s.GetMeta().GetNodes() {
-		if n.GetState() == nodev1.NodeEntry_REMOVED {
-			continue
-		}
+	for _, name := range adminclient.NodeNames(s) {
+		n := s.GetMeta().GetNodes()[name]
 		if reads := max(n.GetFormatMax(), format.Base); oldest == 0 || reads < oldest {
 			oldest = reads
 		}

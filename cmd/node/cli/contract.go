@@ -10,10 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/services/guarantee"
-
-	"writ/base/model"
-	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -27,30 +23,22 @@ type contractCommand struct {
 
 // contractShowCommand prints the guarantee.
 type contractShowCommand struct {
-	target `embed:""`
-	Local  bool `help:"Show only the view of the node that answers."`
-	JSON   bool `name:"json" help:"Print one JSON object."`
+	target      `embed:""`
+	Local       bool `help:"Show only the view of the node that answers."`
+	reportFlags `embed:""`
 }
 
-// Run implements the subcommand.
-func (c *contractShowCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	g, err := cluster.Guarantee(ctx, c.Local)
+func (c *contractShowCommand) report(ctx context.Context, std streams) (any, error) {
+	g, err := c.cluster.Guarantee(ctx, c.Local)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if c.JSON {
-		err = printMessage(std.out, g)
-	} else {
-		printGuarantee(std.out, g)
-	}
-	if err == nil && !g.GetHeld() {
-		err = errSilent
-	}
-	return err
+	printGuarantee(std.out, g)
+	return g, failUnless(g.GetHeld())
 }
 
 func printGuarantee(w io.Writer, g *writv1.Guarantee) {
-	fmt.Fprintf(w, "as seen by %s", or(strings.Join(g.GetNodes(), ", "), "the cluster (nodes and evidence need a token with the permission view)"))
+	fmt.Fprintf(w, "as seen by %s", cmp.Or(strings.Join(g.GetNodes(), ", "), "the cluster (nodes and evidence need a token with the permission view)"))
 	if len(g.GetSilent()) > 0 {
 		fmt.Fprintf(w, "; no answer from %s", strings.Join(g.GetSilent(), ", "))
 	}
@@ -95,7 +83,7 @@ type contractSetCommand struct {
 	RetryHorizon *time.Duration    `help:"How long clients may retry one key."`
 }
 
-func (c *contractSetCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
+func (c *contractSetCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
 	req := &nodev1.SetContractRequest{WindowByKind: map[string]int64{}}
 	if c.Window != nil {
 		req.Window = new(int64(*c.Window))
@@ -113,7 +101,7 @@ func (c *contractSetCommand) change(ctx context.Context, std streams, admin node
 	if req.Window == nil && req.RetryHorizon == nil && len(req.GetWindowByKind()) == 0 {
 		return nil, usage("nothing to change: give --window, --kind or --retry-horizon")
 	}
-	res, err := c.set(ctx, admin, req)
+	res, err := c.cluster.PlanContract(req).Run(ctx, c.DryRun)
 	if err != nil {
 		return nil, err
 	}
@@ -123,22 +111,4 @@ func (c *contractSetCommand) change(ctx context.Context, std streams, admin node
 	}
 	fmt.Fprintln(std.out, "Keys that are already stored keep their expiry time. A node that was started with a different --window reports window_agreed as not met; give it the new value at its next start.")
 	return res, nil
-}
-
-func (c *contractSetCommand) set(ctx context.Context, admin nodev1.AdminServiceClient, req *nodev1.SetContractRequest) (*nodev1.SetContractResponse, error) {
-	if !c.DryRun {
-		return admin.SetContract(ctx, req)
-	}
-	s, err := statusToPreview(ctx, c.cluster)
-	if err != nil {
-		return nil, err
-	}
-	next := cmp.Or(s.GetMeta().GetContract(), &nodev1.Contract{})
-	guarantee.Amend(next, req)
-	general := &nodev1.Contract{Window: next.GetWindow(), RetryHorizon: next.GetRetryHorizon()} // only the nodes know the kinds
-	noKinds, err := model.NewRegistry()
-	if err != nil {
-		return nil, err
-	}
-	return &nodev1.SetContractResponse{Contract: next}, guarantee.CheckAmended(general, noKinds)
 }

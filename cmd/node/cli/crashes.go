@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
-	"time"
 
 	"google.golang.org/grpc/status"
 
@@ -30,33 +28,18 @@ type crashesListCommand struct {
 
 // Run implements the subcommand.
 func (c *crashesListCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
-	table := newTable(std.out)
-	if !c.JSON {
-		fmt.Fprintln(table, "NODE\tTIMES\tELSEWHERE\tLAST\tREFUSED\tWHAT")
-	}
+	table := newListing(std.out, c.JSON, "NODE", "TIMES", "ELSEWHERE", "LAST", "REFUSED", "WHAT")
 	failed := eachNode(ctx, admin, std, func(node string) error {
 		res, err := admin.ListCrashes(ctx, &nodev1.ListCrashesRequest{Node: node})
 		if err != nil {
 			return err
 		}
-		list := res.GetCrashes()
-		res.Crashes = nil
-		for _, crash := range list {
-			if !c.Refused || crash.GetRefused() {
-				res.Crashes = append(res.Crashes, crash)
-			}
-		}
+		res.Crashes = slices.DeleteFunc(res.GetCrashes(), func(crash *nodev1.Crash) bool { return c.Refused && !crash.GetRefused() })
 		if c.JSON {
 			return printLine(std.out, res)
 		}
 		for _, crash := range res.GetCrashes() {
-			last := "-"
-			if crash.GetLast() > 0 {
-				last = time.Unix(0, crash.GetLast()).UTC().Format(time.RFC3339)
-			}
-			if err := row(table, res.GetNode(), crash.GetTimes(), crash.GetElsewhere(), last, crash.GetRefused(), crash.GetWhat()); err != nil {
-				return err
-			}
+			table.row(res.GetNode(), crash.GetTimes(), crash.GetElsewhere(), timeOr(crash.GetLast(), "-"), crash.GetRefused(), crash.GetWhat())
 		}
 		return nil
 	})
@@ -109,18 +92,12 @@ func (c *crashesForgetCommand) forget(ctx context.Context, admin nodev1.AdminSer
 // eachNode calls visit for every node that has not been removed. If a call fails, it reports the node and
 // continues.
 func eachNode(ctx context.Context, admin nodev1.AdminServiceClient, std streams, visit func(node string) error) error {
-	st, err := admin.Status(ctx, &nodev1.StatusRequest{})
+	st, err := adminclient.ShardsStatus(ctx, admin) // a node that does not know the shards does not know the nodes either
 	if err != nil {
 		return err
 	}
-	if err := adminclient.KnowsShards(st); err != nil { // a node that does not know the shards does not know the nodes either
-		return adminclient.Readable(err)
-	}
 	failed := 0
-	for _, name := range slices.Sorted(maps.Keys(st.GetMeta().GetNodes())) {
-		if st.GetMeta().GetNodes()[name].GetState() == nodev1.NodeEntry_REMOVED {
-			continue
-		}
+	for _, name := range adminclient.NodeNames(st) {
 		if err := visit(name); err != nil {
 			failed++
 			fmt.Fprintf(std.err, "%s: %s\n", name, oneLine(status.Convert(err).Message()))

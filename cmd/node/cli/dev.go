@@ -40,7 +40,7 @@ type devCommand struct {
 	Public       bool           `help:"Listen for gRPC and HTTP on all interfaces, not only on loopback. Needed to publish ports from a container."`
 	ReadyFile    string         `type:"path" help:"Write the nodes' addresses to this JSON file once the nodes and the worker accept calls."`
 	Definitions  devDefinitions `embed:""`
-	Worker       workerCommand  `arg:"" optional:"" help:"The command that starts a worker, after \"--\". Its app is deployed, and deployed and restarted again whenever a source file in the current directory changes."`
+	Worker       words          `arg:"" optional:"" help:"The command that starts a worker, after \"--\". Its app is deployed, and deployed and restarted again whenever a source file in the current directory changes."`
 	browserFlags `embed:""`
 	clusterFlags `embed:""`
 	examplesFlag `embed:""`
@@ -520,7 +520,7 @@ Set the variable WRIT_TOKEN to a token from the table. curl and grpcurl need -H 
 		fmt.Fprintf(&guide, "  %s cluster status --addr %s\n  %s audit --addr %s\n\nThe kinds, and the commands that \"submit\" can send to them:\n\n", program, all, program, all)
 		for _, k := range kinds {
 			def := k.Definition()
-			fmt.Fprintf(&guide, "  %s: %s\n", def.Name(), or(strings.Join(def.Commands(), ", "), "none"))
+			fmt.Fprintf(&guide, "  %s: %s\n", def.Name(), cmp.Or(strings.Join(def.Commands(), ", "), "none"))
 		}
 	}
 	reach := "The nodes listen on loopback only: to be reached from outside a container, add --public."

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,10 +22,6 @@ import (
 	"writ/internal/tools/scaffold"
 	nodev1 "writ/proto/writ/node/v1"
 )
-
-// workerCommand is a program with its arguments. It has its own type because the command-line parser would
-// put only one word into a plain []string.
-type workerCommand []string
 
 // devWorker runs the worker of "writ dev", and replaces it when a source file changes.
 type devWorker struct {
@@ -92,7 +89,7 @@ func (w *devWorker) watch(ctx context.Context) {
 
 // isConnected reports whether every node has a worker of the app.
 func (w *devWorker) isConnected(ctx context.Context, cluster *adminclient.Cluster) bool {
-	all, err := listApps(ctx, cluster, false)
+	all, err := listApps(ctx, cluster, &nodev1.ListAppsRequest{})
 	workers := slices.Collect(maps.Values(all[w.app].GetCurrentWorkers()))
 	return err == nil && len(workers) >= len(w.nodes) && !slices.Contains(workers, 0)
 }
@@ -116,14 +113,14 @@ func (w *devWorker) awaitConnected(ctx context.Context) {
 // warnOfOldLibrary warns if the worker's library is older than this binary. A project's copy of the library hides
 // an installed package, so an upgrade can otherwise seem to have happened.
 func (w *devWorker) warnOfOldLibrary(ctx context.Context, cluster *adminclient.Cluster) {
-	all, err := askForApps(ctx, cluster, &nodev1.ListAppsRequest{Workers: true})
+	all, err := listApps(ctx, cluster, &nodev1.ListAppsRequest{Workers: true})
 	if err != nil {
 		return // the next reload checks again
 	}
 	for _, worker := range all[w.app].GetWorkers() {
 		if version := worker.GetLibraryVersion(); scaffold.IsOlder(version, node.Version) {
 			fmt.Fprintf(w.std.err, "warning: the version of the worker's library is %s, so it may lack the fixes of %s: "+
-				"run \"writ new --update\" if the project has a copy of the library, or else upgrade its package\n", or(version, "unknown"), node.Version)
+				"run \"writ new --update\" if the project has a copy of the library, or else upgrade its package\n", cmp.Or(version, "unknown"), node.Version)
 			return
 		}
 	}

@@ -151,10 +151,10 @@ func (c *entitiesListCommand) print(to io.Writer, entities []stored.Entity, firs
 		case c.JSON:
 			fmt.Fprint(out, ",\n", compactJSON(e))
 		case opens:
-			_ = row(table, c.columns("ID", "VERSION", "VALUE", "STATE")...)
+			table.row(c.columns("ID", "VERSION", "VALUE", "STATE")...)
 			fallthrough
 		default:
-			_ = row(table, c.columns(e.ID, e.Version, e.IndexValue, stateText(e))...)
+			table.row(c.columns(e.ID, e.Version, e.IndexValue, stateText(e))...)
 		}
 	}
 	return cmp.Or(table.Flush(), out.Flush())
@@ -278,7 +278,7 @@ func (c *entitiesWatchCommand) print(to io.Writer, batch stored.Changes) error {
 	}
 	out := bufio.NewWriter(to)
 	for _, e := range batch.Entities {
-		_ = row(out, e.ID, e.Version, stateText(e)) // Flush returns any error
+		fmt.Fprintln(out, rowText(e.ID, e.Version, stateText(e))) // Flush returns any error
 	}
 	return out.Flush()
 }

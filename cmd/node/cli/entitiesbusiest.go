@@ -36,26 +36,13 @@ func (c *entitiesBusiestCommand) Run(ctx context.Context, std streams, admin nod
 	slices.SortStableFunc(list, func(a, b *nodev1.BusyEntity) int {
 		return cmp.Or(cmp.Compare(b.GetBusy(), a.GetBusy()), cmp.Compare(b.GetWaitSeconds(), a.GetWaitSeconds()), cmp.Compare(b.GetHandled(), a.GetHandled()))
 	})
-	return errors.Join(failed, c.print(std, list[:min(len(list), int(c.Limit))]))
-}
-
-func (c *entitiesBusiestCommand) print(std streams, list []*nodev1.BusyEntity) (err error) {
-	table := newTable(std.out)
-	if !c.JSON {
-		fmt.Fprintln(table, "TENANT\tKIND\tID\tNODE\tBUSY\tHANDLED/S\tREFUSED/S\tCLIENTS\tBACKGROUND\tOLDEST\tRUNNING")
-	}
+	table := newListing(std.out, c.JSON, "TENANT", "KIND", "ID", "NODE", "BUSY", "HANDLED/S", "REFUSED/S", "CLIENTS", "BACKGROUND", "OLDEST", "RUNNING")
 	duration := func(seconds float64) time.Duration { return time.Duration(1000*seconds) * time.Millisecond }
-	for _, e := range list {
-		if ref := e.GetEntity(); c.JSON {
-			err = printLine(std.out, e)
-		} else {
-			err = row(table, ref.GetTenant(), ref.GetKind(), ref.GetId(), e.GetNode(), fmt.Sprintf("%.0f%%", 100*e.GetBusy()),
-				fmt.Sprintf("%.1f", e.GetHandled()), fmt.Sprintf("%.1f", e.GetRefused()), e.GetWaitingClients(), e.GetWaitingBackground(),
-				duration(e.GetWaitSeconds()), duration(e.GetRunningSeconds()))
-		}
-		if err != nil {
-			return err
-		}
+	for _, e := range list[:min(len(list), int(c.Limit))] {
+		ref := e.GetEntity()
+		table.item(e, ref.GetTenant(), ref.GetKind(), ref.GetId(), e.GetNode(), fmt.Sprintf("%.0f%%", 100*e.GetBusy()),
+			fmt.Sprintf("%.1f", e.GetHandled()), fmt.Sprintf("%.1f", e.GetRefused()), e.GetWaitingClients(), e.GetWaitingBackground(),
+			duration(e.GetWaitSeconds()), duration(e.GetRunningSeconds()))
 	}
-	return table.Flush()
+	return errors.Join(failed, table.Flush())
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
@@ -19,9 +20,9 @@ import (
 type entitiesCheckCommand struct {
 	target `embed:""`
 
-	Kind    string      `required:"" help:"Kind of the entities, e.g. order. If it is compiled into this binary, this binary's types apply."`
-	JSON    bool        `name:"json" help:"Print one JSON object."`
-	Command commandLine `arg:"" optional:"" help:"The command that starts an app's worker, after \"--\". Its types apply instead of the deployed ones."`
+	Kind    string `required:"" help:"Kind of the entities, e.g. order. If it is compiled into this binary, this binary's types apply."`
+	JSON    bool   `name:"json" help:"Print one JSON object."`
+	Command words  `arg:"" optional:"" help:"The command that starts an app's worker, after \"--\". Its types apply instead of the deployed ones."`
 }
 
 // checkingStored names the step in which the nodes read all entities.
@@ -39,19 +40,15 @@ func (c *entitiesCheckCommand) Run(ctx context.Context, std streams, cluster *ad
 	end := showWait(std.err, checkingStored)
 	found, unchecked, err := deploycheck.CheckValues(ctx, cluster, version.GetDescriptors(), []string{c.Kind})
 	end()
-	switch {
-	case err != nil:
-	case unchecked != "":
-		err = fmt.Errorf("the values were not checked: %s", unchecked)
-	case c.JSON:
-		err = printMessage(std.out, found)
-	default:
-		err = printBadValues(std, found)
+	if err != nil {
+		return err
 	}
-	if err == nil && len(found.GetExamples()) > 0 {
-		return errSilent
+	if unchecked != "" {
+		return fmt.Errorf("the values were not checked: %s", unchecked)
 	}
-	return err
+	return printResult(std, c.JSON, func(std streams) (any, error) {
+		return found, cmp.Or(printBadValues(std, found), failUnless(len(found.GetExamples()) == 0))
+	})
 }
 
 // version returns the version of the program whose types apply.
@@ -107,7 +104,7 @@ func printBadValues(std streams, found *nodev1.BadValues) error {
 	if examples := found.GetExamples(); len(examples) > 0 && examples[0].GetId() == "" {
 		fmt.Fprintln(table, "FIELD\tBAD VALUES")
 		for _, v := range examples {
-			_ = row(table, v.GetField(), found.GetCounts()[v.GetField()]) // Flush returns any error
+			table.row(v.GetField(), found.GetCounts()[v.GetField()])
 		}
 		fmt.Fprintf(table, "%s. To list them, use a token with the permission \"view\".\n", count(total, "bad value"))
 		return table.Flush()
@@ -120,7 +117,7 @@ func printBadValues(std streams, found *nodev1.BadValues) error {
 		if len(v.GetKey()) > 0 {
 			place += " " + strconv.Quote(string(v.GetKey()))
 		}
-		_ = row(table, v.GetTenant(), v.GetId(), place, v.GetProblem()) // Flush returns any error
+		table.row(v.GetTenant(), v.GetId(), place, v.GetProblem())
 	}
 	fmt.Fprintf(table, "%s.\n", count(total, "bad value"))
 	if listed := len(found.GetExamples()); listed < total {

@@ -83,15 +83,15 @@ func (c *entitiesCommandsCommand) print(out io.Writer, commands []*nodev1.FoundC
 	table := newTable(out)
 	for i, found := range commands {
 		if c.JSON {
-			err = cmp.Or(err, printMessage(out, found))
+			err = cmp.Or(err, printJSON(out, found))
 			continue
 		}
 		if first && i == 0 {
 			fmt.Fprintln(table, "ID\tACCEPTED\tCOMMAND\tKEY\tOUTCOME")
 		}
 		command := found.GetCommand()
-		err = cmp.Or(err, row(table, found.GetId(), command.GetAcceptedAt().AsTime().Format(time.RFC3339), command.GetType(),
-			cmp.Or(command.GetKey(), fmt.Sprintf("%q", command.GetKeyBytes())), strings.TrimSpace(found.GetOutcome()+" "+command.GetReason())))
+		table.row(found.GetId(), command.GetAcceptedAt().AsTime().Format(time.RFC3339), command.GetType(),
+			cmp.Or(command.GetKey(), fmt.Sprintf("%q", command.GetKeyBytes())), strings.TrimSpace(found.GetOutcome()+" "+command.GetReason()))
 	}
 	return cmp.Or(err, table.Flush())
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -53,7 +54,7 @@ func (f *jobFlags) start(ctx context.Context, std streams, spec *nodev1.JobSpec)
 	}
 	spec.Tenant, spec.AllTenants, spec.Kind, spec.DryRun = cluster.Tenant, f.AllTenants, f.Kind, f.DryRun
 	spec.Prefix, spec.Index, spec.Value = text(f.Prefix), text(f.Index), text(f.Value)
-	spec.Name = or(text(f.Name), "job-"+strings.ToLower(rand.Text()[:10]))
+	spec.Name = cmp.Or(text(f.Name), "job-"+strings.ToLower(rand.Text()[:10]))
 	fmt.Fprintf(std.err, "starting job %s\n", shellWord(spec.GetName()))
 	jobs := cluster.Jobs()
 	job, err := jobs.Start(ctx, &nodev1.StartJobRequest{Spec: spec, Rate: f.Rate, GeneratedName: text(f.Name) == ""})

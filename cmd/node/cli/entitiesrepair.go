@@ -71,14 +71,11 @@ func (c *entitiesRepairCommand) change(ctx context.Context, std streams, admin n
 	if c.DryRun {
 		c.IfVersion = nil
 	}
-	req := &nodev1.RepairEntityRequest{Entity: &recordv1.Ref{Tenant: cluster.Tenant, Kind: c.Kind, Id: c.ID}, IfVersion: c.IfVersion}
-	if cluster.Tenant == "" {
-		id, err := askSecurity(ctx, cluster, &nodev1.WhoAmIRequest{}, nodev1.SecurityServiceClient.WhoAmI)
-		if err != nil {
-			return nil, err
-		}
-		req.Entity.Tenant = id.GetTenant()
+	tenant, err := cluster.TenantOr(ctx, cluster.Tenant)
+	if err != nil {
+		return nil, err
 	}
+	req := &nodev1.RepairEntityRequest{Entity: &recordv1.Ref{Tenant: tenant, Kind: c.Kind, Id: c.ID}, IfVersion: c.IfVersion}
 	if c.From != "" {
 		if err := c.readBackup(ctx, std, req); err != nil {
 			return nil, err

@@ -71,52 +71,50 @@ func (c *entitiesShowCommand) Run(ctx context.Context, std streams, cl *client.C
 
 func (c *entitiesShowCommand) printEntries(std streams, h stored.CommandHistory) (err error) {
 	if len(h.Entries) == 0 {
-		fmt.Fprintf(std.err, "no entries; the tables that have some: %s\n", or(strings.Join(h.Tables, ", "), "none"))
+		fmt.Fprintf(std.err, "no entries; the tables that have some: %s\n", cmp.Or(strings.Join(h.Tables, ", "), "none"))
 		return nil
 	}
-	table := newTable(std.out)
-	fmt.Fprintln(table, "KEY\tVALUE")
+	table := newTable(std.out, "KEY", "VALUE")
 	for _, e := range h.Entries {
-		err = cmp.Or(err, row(table, e.Key, compactJSON(e.Value)))
+		table.row(e.Key, compactJSON(e.Value))
 	}
-	if err = cmp.Or(err, table.Flush()); h.NextKey != "" {
+	if err = table.Flush(); h.NextKey != "" {
 		fmt.Fprintf(std.err, "there are more: continue with --from=%s\n", shellWord(h.NextKey))
 	}
 	return err
 }
 
-func printHistory(out io.Writer, kind string, h stored.CommandHistory) (err error) {
+func printHistory(out io.Writer, kind string, h stored.CommandHistory) error {
 	table := newTable(out)
-	line := func(cells ...any) { err = cmp.Or(err, row(table, cells...)) }
 	heading := func(i int, cells ...any) {
 		if i == 0 {
-			line()
-			line(cells...)
+			table.row()
+			table.row(cells...)
 		}
 	}
-	line("entity", kind+"/"+h.ID)
-	line("version", h.Version)
-	line("state", stateText(h.Entity))
+	table.row("entity", kind+"/"+h.ID)
+	table.row("version", h.Version)
+	table.row("state", stateText(h.Entity))
 	for _, name := range slices.Sorted(maps.Keys(h.Indexes)) {
-		line("index "+name, h.Indexes[name])
+		table.row("index "+name, h.Indexes[name])
 	}
 	if len(h.Tables) > 0 {
-		line("tables", strings.Join(h.Tables, ", "))
+		table.row("tables", strings.Join(h.Tables, ", "))
 	}
 	for i, c := range h.Commands {
 		heading(i, "VERSION", "ACCEPTED", "COMMAND", "KEY", "EVENTS", "OUTCOME")
 		if model.Unfinished(c.Reason) {
 			c.State = "unknown"
 		}
-		line(c.Version, c.AcceptedAt.Format(time.RFC3339), c.Type, cmp.Or(c.Key, fmt.Sprintf("%q", c.KeyBytes)), c.Events, strings.TrimSpace(strings.ToLower(c.State)+" "+c.Reason))
+		table.row(c.Version, c.AcceptedAt.Format(time.RFC3339), c.Type, cmp.Or(c.Key, fmt.Sprintf("%q", c.KeyBytes)), c.Events, strings.TrimSpace(strings.ToLower(c.State)+" "+c.Reason))
 	}
 	for i, l := range h.Outgoing {
 		heading(i, "EVENTS TO", "EMITTED", "WAITING", "LANE", "NEXT")
-		line(l.Kind+"/"+l.ID, l.Events, l.Waiting, strings.ToLower(l.Status), cmp.Or(l.NextType, "-"))
+		table.row(l.Kind+"/"+l.ID, l.Events, l.Waiting, strings.ToLower(l.Status), cmp.Or(l.NextType, "-"))
 	}
 	for i, l := range h.Incoming {
 		heading(i, "EVENTS FROM", "APPLIED")
-		line(l.Kind+"/"+l.ID, l.Events)
+		table.row(l.Kind+"/"+l.ID, l.Events)
 	}
 	for i, t := range h.Timers {
 		heading(i, "TIMER", "MESSAGE", "DUE")
@@ -127,7 +125,7 @@ func printHistory(out io.Writer, kind string, h stored.CommandHistory) (err erro
 		if t.Parked {
 			due += ", parked"
 		}
-		line(t.Name, t.Type, due)
+		table.row(t.Name, t.Type, due)
 	}
-	return cmp.Or(err, table.Flush())
+	return table.Flush()
 }

@@ -15,34 +15,29 @@ import (
 type entitiesTypesCommand struct {
 	target `embed:""`
 
-	Kind string `help:"Count only this kind. Default: all kinds."`
-	JSON bool   `name:"json" help:"Print one JSON object."`
+	Kind        string `help:"Count only this kind. Default: all kinds."`
+	reportFlags `embed:""`
 }
 
-// Run implements the subcommand.
-func (c *entitiesTypesCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	status, err := cluster.Status(ctx)
+func (c *entitiesTypesCommand) report(ctx context.Context, std streams) (any, error) {
+	status, err := c.cluster.Status(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	res, err := nodev1.NewTenantServiceClient(cluster.Conn(adminclient.HasShards)).CountStored(ctx, &nodev1.CountStoredRequest{Kind: c.Kind, OwnKinds: true})
+	res, err := nodev1.NewTenantServiceClient(c.cluster.Conn(adminclient.HasShards)).CountStored(ctx, &nodev1.CountStoredRequest{Kind: c.Kind, OwnKinds: true})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	// Refuse an unknown kind. Otherwise a misspelled name would look like a kind that has no old states left.
 	if c.Kind != "" && len(res.GetKinds()) == 0 && !slices.Contains(status.GetKinds(), c.Kind) {
-		return usage("kind %q is not registered, and has no stored entities; registered: %s", c.Kind, strings.Join(status.GetKinds(), ", "))
+		return nil, usage("kind %q is not registered, and has no stored entities; registered: %s", c.Kind, strings.Join(status.GetKinds(), ", "))
 	}
-	if c.JSON {
-		return printMessage(std.out, res)
-	}
-	table := newTable(std.out)
-	fmt.Fprintln(table, "KIND\tDATA\tTYPE\tCOUNT")
+	table := newTable(std.out, "KIND", "DATA", "TYPE", "COUNT")
 	for _, name := range slices.Sorted(maps.Keys(res.GetKinds())) {
 		kind := res.GetKinds()[name]
 		rows := func(data string, byType map[string]uint64) {
 			for _, message := range slices.Sorted(maps.Keys(byType)) {
-				_ = row(table, name, data, message, byType[message]) // Flush returns any error
+				table.row(name, data, message, byType[message])
 			}
 		}
 		rows("states", kind.GetStates())
@@ -56,5 +51,5 @@ func (c *entitiesTypesCommand) Run(ctx context.Context, std streams, cluster *ad
 			fmt.Fprintf(std.err, "warning: kind %s has more tables than were counted\n", oneLine(name))
 		}
 	}
-	return table.Flush()
+	return res, table.Flush()
 }

@@ -112,12 +112,8 @@ func (c *exportCommand) fromCluster(ctx context.Context, std streams, cluster *a
 	if !confirmed && len(sel.Kinds) == 0 {
 		gaps = append(gaps, "kinds may be missing")
 	}
-	if sel.Tenant == "" {
-		id, err := askSecurity(ctx, cluster, &nodev1.WhoAmIRequest{}, nodev1.SecurityServiceClient.WhoAmI)
-		if err != nil {
-			return nil, err
-		}
-		sel.Tenant = id.GetTenant()
+	if sel.Tenant, err = cluster.TenantOr(ctx, sel.Tenant); err != nil {
+		return nil, err
 	}
 	cl, err := cluster.Client()
 	if err != nil {

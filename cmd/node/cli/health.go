@@ -16,8 +16,8 @@ import (
 	"writ/actors/client"
 	"writ/base/rpc"
 	"writ/base/socket"
+	"writ/base/syncutil"
 	"writ/base/textutil"
-	"writ/internal/tools/exitcode"
 )
 
 // healthCommand asks a node whether it is ready. It serves as the health check of containers, which have no
@@ -41,13 +41,11 @@ func (c *healthCommand) Run(ctx context.Context, std streams) error {
 		c.HTTP = cmp.Or(strings.TrimSpace(string(written)), "127.0.0.1:7401")
 	}
 	if err := client.CheckAddress(c.HTTP); err != nil {
-		return &exitcode.UsageError{Err: fmt.Errorf("--http: %w", err)}
+		return usage("--http: %w", err)
 	}
 	log.SetOutput(io.Discard) // silence net/http, which logs a line if a server sends data before the request
 	ctx, cancel := context.WithTimeout(socket.WithResolver(ctx, &c.names), cmp.Or(c.Wait, socket.ConnectTimeout+askTimeout))
 	defer cancel()
-	tick := time.NewTicker(200 * time.Millisecond)
-	defer tick.Stop()
 	var lastBody string // the body of the last response
 	var lastErr error
 	for first := true; ; first = false {
@@ -59,12 +57,8 @@ func (c *healthCommand) Run(ctx context.Context, std streams) error {
 		if first || ctx.Err() == nil { // keep the previous result if --wait ended during this request
 			lastBody, lastErr = text, err
 		}
-		if c.Wait > 0 {
-			select {
-			case <-ctx.Done():
-			case <-tick.C:
-				continue
-			}
+		if c.Wait > 0 && syncutil.Sleep(ctx, 200*time.Millisecond) {
+			continue
 		}
 		if lastErr != nil {
 			return lastErr

@@ -60,6 +60,13 @@ func TestEveryChangeFollowsTheConvention(t *testing.T) {
 		if changes != want || shared != want || (want && (!has("dry-run") || !has("json"))) || (has("yes") && !want) {
 			t.Errorf("writ %s must either embed changeFlags and implement changer, or be listed as no change", leaf.Path())
 		}
+		_, reports := reflect.TypeAssert[reporter](leaf.Target.Addr())
+		_, runsShared := reflect.TypeAssert[interface {
+			Run(context.Context, *kong.Context, streams) error
+		}](leaf.Target.Addr())
+		if runsShared != (reports || changes) {
+			t.Errorf("writ %s must both embed reportFlags and implement reporter, or do neither", leaf.Path())
+		}
 		if _, listed := auth.PermissionOf("/writ." + leaf.Tag.Get("calls")); leaf.Tag.Has("calls") && !listed {
 			t.Errorf("writ %s calls an unknown method", leaf.Path())
 		}

@@ -3,9 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"strings"
 	"time"
 
@@ -31,52 +29,42 @@ type jobsCommand struct {
 }
 
 type jobsListCommand struct {
-	target `embed:""`
-	JSON   bool `name:"json" help:"Print one JSON object."`
+	target      `embed:""`
+	reportFlags `embed:""`
 }
 
-// Run implements the subcommand.
-func (c *jobsListCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	res, err := cluster.Jobs().List(ctx)
+func (c *jobsListCommand) report(ctx context.Context, std streams) (any, error) {
+	res, err := c.cluster.Jobs().List(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if c.JSON {
-		for i, job := range res.GetJobs() {
-			res.Jobs[i] = printable(job)
-		}
-		return printMessage(std.out, res)
-	}
-	table := newTable(std.out)
-	fmt.Fprintln(table, "TENANT\tNAME\tKIND\tACTION\tSTATE\tHANDLED\tTOTAL\tPROBLEMS\tSTARTED")
-	for _, job := range res.GetJobs() {
+	table := newTable(std.out, "TENANT", "NAME", "KIND", "ACTION", "STATE", "HANDLED", "TOTAL", "PROBLEMS", "STARTED")
+	for i, job := range res.GetJobs() {
 		spec, n := job.GetSpec(), job.GetCounts()
-		_ = row(table, spec.GetTenant(), spec.GetName(), spec.GetKind(), jobAction(spec), jobState(job), adminclient.JobHandled(job), // Flush returns any error
+		table.row(spec.GetTenant(), spec.GetName(), spec.GetKind(), jobAction(spec), jobState(job), adminclient.JobHandled(job),
 			job.GetTotal(), n.GetRejected()+n.GetFailed()+n.GetUnknown(), job.GetStartedAt().AsTime().Format(time.RFC3339))
+		res.Jobs[i] = printable(job)
 	}
-	return table.Flush()
+	return res, table.Flush()
 }
 
 type jobsShowCommand struct {
 	tenantTarget `embed:""`
 	Name         string `arg:"" help:"The job's name."`
-	JSON         bool   `name:"json" help:"Print the job as one JSON object."`
-	Follow       bool   `help:"Wait until the job has ended or is paused. The exit status is then 0 only if the job is done, without problems."`
+	reportFlags  `embed:"" set:"json=the job as one JSON object"`
+	Follow       bool `help:"Wait until the job has ended or is paused. The exit status is then 0 only if the job is done, without problems."`
 }
 
-// Run implements the subcommand.
-func (c *jobsShowCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	client := cluster.Jobs()
-	job, err := client.Get(ctx, cluster.Tenant, c.Name)
+func (c *jobsShowCommand) report(ctx context.Context, std streams) (any, error) {
+	client := c.cluster.Jobs()
+	job, err := client.Get(ctx, c.cluster.Tenant, c.Name)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return printResult(std, c.JSON, func(std streams) (any, error) {
-		if c.Follow {
-			return followJob(ctx, std, client, job)
-		}
-		return printJob(std, job)
-	})
+	if c.Follow {
+		return followJob(ctx, std, client, job)
+	}
+	return printJob(std, job)
 }
 
 type jobsFailuresCommand struct {
@@ -92,10 +80,7 @@ func (c *jobsFailuresCommand) Run(ctx context.Context, std streams, cluster *adm
 	if err != nil {
 		return err
 	}
-	table, listed := newTable(std.out), uint64(0)
-	if !c.JSON {
-		fmt.Fprintln(table, problemHeader(job))
-	}
+	table, listed := newListing(std.out, c.JSON, problemColumns(job)...), uint64(0)
 	err = client.Failures(ctx, cluster.Tenant, c.Name, func(p *nodev1.JobProblem) error {
 		listed++
 		if c.JSON {
@@ -104,9 +89,10 @@ func (c *jobsFailuresCommand) Run(ctx context.Context, std streams, cluster *adm
 			return err
 		}
 		if listed%1000 == 0 {
-			_ = table.Flush() // the next write returns any error
+			_ = table.Flush() // the last one returns any error
 		}
-		return problemRow(table, p)
+		problemRow(table, p)
+		return nil
 	})
 	if n := job.GetCounts().GetFailed() + job.GetCounts().GetUnknown(); err == nil && listed < n {
 		fmt.Fprintf(std.err, "warning: the job counted %d such entities, but lists only %d\n", n, listed)
@@ -153,24 +139,15 @@ func (c *jobsRetryCommand) change(ctx context.Context, std streams, _ nodev1.Adm
 }
 
 func (c *jobChange) apply(ctx context.Context, std streams, rate *uint32, follow bool) (any, error) {
-	client, tenant := c.cluster.Jobs(), c.cluster.Tenant
+	client := c.cluster.Jobs()
 	action := nodev1.ChangeJobRequest_Action(nodev1.ChangeJobRequest_Action_value[strings.ToUpper(c.action)])
-	if c.DryRun {
-		job, err := client.Get(ctx, tenant, c.Name)
-		if err != nil {
-			return nil, err
-		}
-		if reason, message := jobs.Refusal(job, action); reason != "" {
-			return nil, errors.New(message)
-		}
-		c.previewed = job.GetSpec()
-		fmt.Fprintf(std.out, "would %s this job:\n", c.action)
-		return printJob(std, job)
-	}
-	job, err := client.Change(ctx, &nodev1.ChangeJobRequest{Tenant: tenant, Name: c.Name, Action: action, Rate: rate})
+	job, err := client.PlanChange(&nodev1.ChangeJobRequest{Tenant: c.cluster.Tenant, Name: c.Name, Action: action, Rate: rate}).Run(ctx, c.DryRun)
 	switch {
 	case err != nil:
 		return nil, err
+	case c.DryRun:
+		c.previewed = job.GetSpec()
+		fmt.Fprintf(std.out, "would %s this job:\n", c.action)
 	case follow:
 		return followJob(ctx, std, client, job)
 	}
@@ -183,7 +160,7 @@ func jobAction(spec *nodev1.JobSpec) string {
 	if spec.GetRemoveTenant() {
 		return "remove tenant"
 	}
-	action := or(string(spec.GetCommand().MessageName()), "rewrite")
+	action := cmp.Or(string(spec.GetCommand().MessageName()), "rewrite")
 	if spec.GetAllTenants() {
 		action += " in all tenants"
 	}
@@ -197,23 +174,15 @@ func jobAction(spec *nodev1.JobSpec) string {
 func showProgress(ctx context.Context, std streams, client adminclient.Jobs, job *nodev1.Job) (*nodev1.Job, error) {
 	name := job.GetSpec().GetName()
 	fmt.Fprintf(std.err, "following job %s; it continues if you interrupt this command\n", name)
-	bar, next, waiting := progress(std.err, int(max(job.GetTotal(), 1)), "entities"), time.Now().Add(meterEvery), ""
-	speed := newEstimate(float64(adminclient.JobHandled(job)))
+	progress, waiting := newMeter(std.err, int(max(job.GetTotal(), 1)), "entities"), ""
 	job, err := client.Follow(ctx, job, func(job *nodev1.Job) {
-		handled := adminclient.JobHandled(job)
-		speed.set(float64(handled))
 		if reason := job.GetWaitingFor(); reason != "" && waiting == "" {
-			_ = bar.Clear()
-			fmt.Fprintf(std.err, "waiting for %s\n", oneLine(reason))
+			progress.Aside(func() { fmt.Fprintf(std.err, "waiting for %s\n", oneLine(reason)) })
 		}
 		waiting = job.GetWaitingFor()
-		_ = bar.Set64(int64(min(handled, job.GetTotal()))) // entities may have been created since the start
-		if !isTerminal(std.err) && time.Now().After(next) {
-			next = time.Now().Add(meterEvery)
-			fmt.Fprintf(std.err, "%d of %d entities, %s\n", handled, job.GetTotal(), speed.text(float64(job.GetTotal())))
-		}
+		progress.set(int(min(adminclient.JobHandled(job), job.GetTotal()))) // entities may have been created since the start
 	})
-	_ = bar.Finish()
+	progress.End()
 	if err != nil {
 		fmt.Fprintf(std.err, "the job continues: writ jobs show %s --tenant %s --follow\n", shellWord(name), shellWord(job.GetSpec().GetTenant()))
 	}
@@ -261,7 +230,7 @@ func printable(job *nodev1.Job) *nodev1.Job {
 // printJob prints a job as text, and returns its JSON.
 func printJob(std streams, job *nodev1.Job) (any, error) {
 	spec, n, table := job.GetSpec(), job.GetCounts(), newTable(std.out)
-	line := func(label, format string, args ...any) { _ = row(table, label, fmt.Sprintf(format, args...)) } // Flush returns any error
+	line := func(label, format string, args ...any) { table.row(label, fmt.Sprintf(format, args...)) }
 	line("job", "%s of tenant %s, started by %s at %s", spec.GetName(), spec.GetTenant(), job.GetStartedBy(), job.GetStartedAt().AsTime().Format(time.RFC3339))
 	if spec.GetRemoveTenant() {
 		line("action", "%s", jobAction(spec))
@@ -289,9 +258,9 @@ func printJob(std streams, job *nodev1.Job) (any, error) {
 	if err := table.Flush(); err != nil || len(job.GetProblems()) == 0 {
 		return printable(job), err
 	}
-	fmt.Fprintln(table, "\n"+problemHeader(job))
+	fmt.Fprintln(table, "\n"+strings.Join(problemColumns(job), "\t"))
 	for _, p := range job.GetProblems() {
-		_ = problemRow(table, p)
+		problemRow(table, p)
 	}
 	if more := n.GetRejected() + n.GetFailed() + n.GetUnknown() - uint64(len(job.GetProblems())); more > 0 {
 		fmt.Fprintf(table, "and %d more; \"writ jobs failures\" lists all that are failed or unknown\n", more)
@@ -299,17 +268,18 @@ func printJob(std streams, job *nodev1.Job) (any, error) {
 	return printable(job), table.Flush()
 }
 
-func problemHeader(job *nodev1.Job) string {
-	const columns = "ID\tOUTCOME\tREASON\tMESSAGE"
+func problemColumns(job *nodev1.Job) []string {
+	columns := []string{"TENANT", "ID", "OUTCOME", "REASON", "MESSAGE"}
 	if job.GetSpec().GetAllTenants() {
-		return "TENANT\t" + columns
+		return columns
 	}
-	return columns
+	return columns[1:]
 }
 
-func problemRow(table io.Writer, p *nodev1.JobProblem) error {
-	if p.GetTenant() != "" {
-		return row(table, p.GetTenant(), p.GetId(), p.GetOutcome(), p.GetReason(), p.GetMessage())
+func problemRow(table *table, p *nodev1.JobProblem) {
+	cells := []any{p.GetTenant(), p.GetId(), p.GetOutcome(), p.GetReason(), p.GetMessage()}
+	if p.GetTenant() == "" {
+		cells = cells[1:]
 	}
-	return row(table, p.GetId(), p.GetOutcome(), p.GetReason(), p.GetMessage())
+	table.row(cells...)
 }

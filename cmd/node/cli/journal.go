@@ -67,7 +67,7 @@ func (c *journalReadCommand) print(to io.Writer, types *adminclient.Types, entri
 		if event := types.JSON(e.Event); c.JSON {
 			fmt.Fprintln(out, compactJSON(stored.JournalEntry{Sequence: e.Sequence, Time: e.Time, Version: e.Version, Event: event, Cursor: e.Cursor}))
 		} else {
-			_ = row(out, e.Sequence, e.Time.Format(time.RFC3339), compactJSON(event))
+			fmt.Fprintln(out, rowText(e.Sequence, e.Time.Format(time.RFC3339), compactJSON(event)))
 		}
 	}
 	return out.Flush()

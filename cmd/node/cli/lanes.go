@@ -1,12 +1,12 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"strings"
-	"text/tabwriter"
 
 	"writ/actors/apps/stored"
 	"writ/internal/tools/adminclient"
@@ -99,96 +99,60 @@ func (c *lanesListCommand) Run(ctx context.Context, std streams, admin nodev1.Ad
 	if err != nil {
 		return err
 	}
-	table := newLaneTable(std.out, c.JSON)
-	if err := adminclient.EachLane(ctx, admin, &nodev1.ListLanesRequest{ParkedOnly: c.Parked, Filter: filter}, func(l adminclient.Lane) (err error) {
-		if table.note, err = adminclient.SkippedFirst(ctx, admin, l); err != nil {
-			return err
+	table, found := newLaneTable(std.out, c.JSON), false
+	if err := adminclient.EachLane(ctx, admin, &nodev1.ListLanesRequest{ParkedOnly: c.Parked, Filter: filter}, func(l adminclient.Lane) error {
+		note, err := adminclient.SkippedFirst(ctx, admin, l)
+		if err == nil {
+			laneRow(table, l, note)
+			found = true
 		}
-		return table.add(l)
+		return err
 	}); err != nil {
 		return err
 	}
-	if table.lanes == 0 {
+	if !found {
 		c.noteEntityTenant(ctx, string(c.Tenant), string(c.Entity))
 	}
-	return table.flush()
+	return table.Flush()
 }
 
-// laneTable prints lanes as a table or as lines of JSON.
-type laneTable struct {
-	out    io.Writer
-	table  *tabwriter.Writer
-	json   bool
-	lanes  int
-	events uint64
-	// The field "shown" is the maximum number of lanes to print, or 0 for no limit. If the field "note" is
-	// not empty, the method add prints it in the REASON column instead of the lane's own reason.
-	shown int
-	note  string
+func newLaneTable(out io.Writer, asJSON bool) *table {
+	return newListing(out, asJSON, "SHARD", "TENANT", "SOURCE", "DESTINATION", "WAITING", "STATUS", "ATTEMPTS", "REASON")
 }
 
-// lanesShown is the maximum number of lanes that a subcommand lists after it has changed lanes. It keeps a
-// long list from burying the summary that is printed after it.
-const lanesShown = 20
-
-func newLaneTable(out io.Writer, json bool) *laneTable {
-	t := &laneTable{out: out, table: newTable(out), json: json}
-	if !json {
-		fmt.Fprintln(t.table, "SHARD\tTENANT\tSOURCE\tDESTINATION\tWAITING\tSTATUS\tATTEMPTS\tREASON")
-	}
-	return t
-}
-
-func (t *laneTable) add(l adminclient.Lane) error {
+// laneRow adds a lane to a table. A note, if there is one, replaces the lane's own reason.
+func laneRow(table *table, l adminclient.Lane, note string) {
 	lane := l.Info.GetLane()
-	t.lanes++
-	t.events += l.Waiting()
-	if t.json {
-		return printLine(t.out, l.Info)
-	}
-	if t.shown > 0 && t.lanes > t.shown {
-		return nil
-	}
-	return row(t.table, l.Shard, l.Info.GetSource().GetTenant(), nameOf(l.Info.GetSource()), nameOf(l.Info.GetDestination()),
-		l.Waiting(), lane.GetStatus(), lane.GetAttempts(), or(t.note, l.Reason()))
-}
-
-func (t *laneTable) flush() error {
-	if more := t.lanes - t.shown; t.shown > 0 && more > 0 && !t.json {
-		fmt.Fprintf(t.table, "and %d more: see writ lanes list\n", more)
-	}
-	return t.table.Flush()
+	table.item(l.Info, l.Shard, l.Info.GetSource().GetTenant(), nameOf(l.Info.GetSource()), nameOf(l.Info.GetDestination()),
+		l.Waiting(), lane.GetStatus(), lane.GetAttempts(), cmp.Or(note, l.Reason()))
 }
 
 // lanesShowCommand shows one lane.
 type lanesShowCommand struct {
-	target   `embed:""`
-	Tenant   filterText `placeholder:"TENANT" help:"Tenant of the lane. Default: the token's own."`
-	From     string     `arg:"" optional:"" placeholder:"KIND/ID" help:"Source, KIND/ID."`
-	To       string     `arg:"" optional:"" placeholder:"KIND/ID" help:"Destination, KIND/ID."`
-	Limit    uint32     `default:"20" help:"Show at most this many events."`
-	Payloads bool       `help:"Show event payloads, as JSON if their type is known."`
-	JSON     bool       `name:"json" help:"Print one JSON object."`
+	target      `embed:""`
+	Tenant      filterText `placeholder:"TENANT" help:"Tenant of the lane. Default: the token's own."`
+	From        string     `arg:"" optional:"" placeholder:"KIND/ID" help:"Source, KIND/ID."`
+	To          string     `arg:"" optional:"" placeholder:"KIND/ID" help:"Destination, KIND/ID."`
+	Limit       uint32     `default:"20" help:"Show at most this many events."`
+	Payloads    bool       `help:"Show event payloads, as JSON if their type is known."`
+	reportFlags `embed:""`
 }
 
-// Run implements the subcommand.
-func (c *lanesShowCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient, schemas *adminclient.Schemas) error {
+func (c *lanesShowCommand) report(ctx context.Context, std streams) (any, error) {
 	name, err := c.lane()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	tenant, err := c.cluster.TenantOr(ctx, string(c.Tenant))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	name.Source.Tenant, name.Destination.Tenant = tenant, tenant
-	res, err := admin.ShowLane(ctx, &nodev1.ShowLaneRequest{Lane: name, Limit: c.Limit, Payloads: c.Payloads})
+	res, err := c.cluster.Admin().ShowLane(ctx, &nodev1.ShowLaneRequest{Lane: name, Limit: c.Limit, Payloads: c.Payloads})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if c.JSON {
-		return printMessage(std.out, res)
-	}
+	schemas := c.cluster.Schemas(ctx)
 	lane := res.GetLane().GetLane()
 	fmt.Fprintf(std.out, "%s: %s numbered, %d confirmed, %d skipped, %s\n", lane.GetStatus(),
 		count(lane.GetNumbered()-lane.GetBase(), "event"), lane.GetConfirmed()-lane.GetBase(), lane.GetSkipped(), count(lane.GetAttempts(), "refused attempt"))
@@ -203,12 +167,12 @@ func (c *lanesShowCommand) Run(ctx context.Context, std streams, admin nodev1.Ad
 	}
 	for _, row := range res.GetRows() {
 		fmt.Fprintln(std.out, eventLine(row, uint64(len(row.GetEvent().GetData()))))
-		if c.Payloads && row.GetEvent() != nil {
+		if c.Payloads && !c.JSON && row.GetEvent() != nil {
 			types := schemas.Of(stored.KindOf(name, row.GetEvent()))
 			fmt.Fprintf(std.out, "    %s\n", types.Payload(row.GetEvent()))
 		}
 	}
-	return nil
+	return res, nil
 }
 
 // lane parses the arguments into the name of a lane.

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,13 +56,16 @@ func (c *laneAction) destination(ctx context.Context, std streams, admin nodev1.
 		return err
 	}
 	if !c.Yes {
-		fmt.Fprintf(std.err, "with --yes, this would also %s future lanes to %s\n", c.action, or(oneLine(string(c.Destination)), "all destinations"))
+		fmt.Fprintf(std.err, "with --yes, this would also %s future lanes to %s\n", c.action, cmp.Or(oneLine(string(c.Destination)), "all destinations"))
 		return nil
 	}
 	plan.Apply(ctx)
 	printLines(std.err, plan.Warnings)
 	return plan.Items[0].Err
 }
+
+// lanesShown limits the lanes that a change lists, so that a long list does not bury the summary.
+const lanesShown = 20
 
 // apply applies an action to the lanes that match the filter flags and have a suitable status. If it fails
 // for one lane, it continues with the others. Without --yes, it only lists the lanes. The parameters "what"
@@ -88,48 +92,47 @@ func (c *laneAction) apply(ctx context.Context, std streams, admin nodev1.AdminS
 		return nil, nil
 	}
 	var before int // lanes whose first event has already been skipped
-	var skippedEvents uint64
+	var events uint64
 	for _, l := range lanes {
 		if l.Note != "" && change.SkipsOnly() {
 			before++
-			skippedEvents += l.Lane.Waiting()
+		} else {
+			events += l.Lane.Waiting()
 		}
 	}
 	if c.Yes {
 		plan.Apply(ctx)
 	}
-	table := newLaneTable(std.out, false)
-	table.shown = lanesShown
-	failed, inDoubt := 0, false
+	passed, failure := plan.Results()
+	if failure != nil {
+		fmt.Fprintln(std.err, failure)
+	}
+	table, failed := newLaneTable(std.out, false), len(lanes)-len(passed)
 	var result jsonLines
-	for _, l := range lanes {
-		if l.Err != nil {
-			failed, inDoubt = failed+1, inDoubt || errors.Is(l.Err, adminclient.ErrUnknown)
-			if failed <= lanesShown {
-				fmt.Fprintln(std.err, oneLine(fmt.Sprintf("%s: %v", l.Name, l.Err)))
-			}
-			continue
-		}
-		result, table.note = append(result, l.Lane.Info), l.Note
-		if err := table.add(l.Lane); err != nil {
-			return nil, err
+	for i, l := range passed {
+		result = append(result, l.Lane.Info)
+		if i < lanesShown {
+			laneRow(table, l.Lane, l.Note)
 		}
 	}
-	if err := table.flush(); err != nil {
+	if more := len(result) - lanesShown; more > 0 {
+		fmt.Fprintf(table, "and %d more: see writ lanes list\n", more)
+	}
+	if err := table.Flush(); err != nil {
 		return nil, err
 	}
 	if before > 0 {
 		fmt.Fprintf(std.err, "the first event of %s has already been skipped: replay parked lanes, resume paused ones\n", number(uint64(before), "lane", "lanes"))
 	}
-	changed := number(uint64(table.lanes-before), "lane", "lanes")
+	changed := number(uint64(len(result)-before), "lane", "lanes")
 	switch {
-	case inDoubt:
+	case errors.Is(failure, adminclient.ErrUnknown):
 		return result, fmt.Errorf("%w for up to %d of %s: run the command again", adminclient.ErrUnknown, failed, count(len(lanes), "lane"))
 	case failed > 0:
 		return result, fmt.Errorf("%d of %s not changed", failed, count(len(lanes), "lane"))
 	case before == len(lanes): // nothing is left to do
 	case !c.Yes:
-		fmt.Fprintf(std.err, "would %s %s with %s waiting; add --yes to do it\n", what, changed, count(table.events-skippedEvents, "event"))
+		fmt.Fprintf(std.err, "would %s %s with %s waiting; add --yes to do it\n", what, changed, count(events, "event"))
 	default:
 		fmt.Fprintf(std.err, "%s: %s done\n", what, changed)
 	}

@@ -90,6 +90,10 @@ type streams struct {
 	out, err io.Writer
 }
 
+// words is a list that the parser takes as it is given. A plain []string would go to listsAsWritten, which reads one
+// argument at a time and splits it at commas.
+type words []string
+
 // usage returns an error that marks the command line as invalid.
 func usage(format string, args ...any) error {
 	return &exitcode.UsageError{Err: fmt.Errorf(format, args...)}

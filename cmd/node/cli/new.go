@@ -8,19 +8,18 @@ import (
 	"strings"
 
 	"writ/base/textutil"
-	"writ/internal/tools/exitcode"
 	"writ/internal/tools/scaffold"
 )
 
 // newCommand creates a starter project, or updates a project's copy of the library.
 type newCommand struct {
-	Name   string `arg:"" optional:"" type:"path" help:"Directory for the project, new or empty. Its last element is the project's name. With --update, the default is the current directory."`
-	Update bool   `help:"Replace an existing project's copy of Writ's library and manual with this version, and move the old library into .writ-backup. A Go project gets it from the clone or git URL that --writ names."`
-	Lang   string `default:"go" enum:"go,python,typescript" help:"Language of the project: go, python or typescript."`
-	Module string `type:"word" placeholder:"PATH" help:"Path of the Go module. Default: example.com/NAME."`
-	Writ   string `type:"word" placeholder:"SOURCE" help:"Where the project imports Writ from: the directory of a clone, [https://]HOST/PATH@VERSION, or an ssh://, git@ or file:// URL with an optional @VERSION. From a file:// URL, the project gets a copy. Default: the release that this binary was installed from, or a copy of the clone that contains it or the current directory."`
-	NoTidy bool   `help:"Do not run \"go mod tidy\". It is needed only if Writ comes from a host, and downloads the project's dependencies."`
-	JSON   bool   `name:"json" help:"Print one JSON object."`
+	Name        string `arg:"" optional:"" type:"path" help:"Directory for the project, new or empty. Its last element is the project's name. With --update, the default is the current directory."`
+	Update      bool   `help:"Replace an existing project's copy of Writ's library and manual with this version, and move the old library into .writ-backup. A Go project gets it from the clone or git URL that --writ names."`
+	Lang        string `default:"go" enum:"go,python,typescript" help:"Language of the project: go, python or typescript."`
+	Module      string `type:"word" placeholder:"PATH" help:"Path of the Go module. Default: example.com/NAME."`
+	Writ        string `type:"word" placeholder:"SOURCE" help:"Where the project imports Writ from: the directory of a clone, [https://]HOST/PATH@VERSION, or an ssh://, git@ or file:// URL with an optional @VERSION. From a file:// URL, the project gets a copy. Default: the release that this binary was installed from, or a copy of the clone that contains it or the current directory."`
+	NoTidy      bool   `help:"Do not run \"go mod tidy\". It is needed only if Writ comes from a host, and downloads the project's dependencies."`
+	reportFlags `embed:""`
 }
 
 // firstSteps returns the commands that test and run a new project in Python or TypeScript. They suit every shell.
@@ -44,20 +43,19 @@ func (c *newCommand) plan(ctx context.Context) (*scaffold.Project, error) {
 	return scaffold.PlanWorker(c.Name, c.Lang)
 }
 
-// Run implements the subcommand.
-func (c *newCommand) Run(ctx context.Context, std streams) error {
+func (c *newCommand) report(ctx context.Context, std streams) (any, error) {
 	if c.Update {
 		return c.update(ctx, std)
 	}
 	if c.Name == "" {
-		return usage("give the project's directory, as in: writ new shop")
+		return nil, usage("give the project's directory, as in: writ new shop")
 	}
 	project, err := c.plan(ctx)
 	if err != nil {
-		return &exitcode.UsageError{Err: err}
+		return nil, usage("%w", err)
 	}
 	if err := project.Write(); err != nil {
-		return err
+		return nil, err
 	}
 	if project.Tidy && !c.NoTidy {
 		fmt.Fprintln(std.err, "running go mod tidy")
@@ -65,12 +63,9 @@ func (c *newCommand) Run(ctx context.Context, std streams) error {
 			fmt.Fprintf(std.err, "warning: go mod tidy failed (%v); run it yourself before you edit the project\n", err)
 		}
 	}
-	if c.JSON {
-		return printJSON(std.out, project)
-	}
 	if c.Lang != "go" {
 		_, err = fmt.Fprintf(std.out, "Wrote the project into \"%s\". Its README.md shows how to put writ on your path. In that directory, run:\n\n%s", project.Dir, firstSteps(c.Lang))
-		return err
+		return project, err
 	}
 	fmt.Fprintf(std.out, "Wrote %s into \"%s\". See its README.md. ", project.Module, project.Dir)
 	if len(project.Setup) > 0 {
@@ -81,22 +76,19 @@ func (c *newCommand) Run(ctx context.Context, std streams) error {
 		fmt.Fprintln(std.out, "  go mod tidy")
 	}
 	_, err = fmt.Fprintln(std.out, "  go test ./kinds ./worker\n  go run . dev -- go run ./worker")
-	return err
+	return project, err
 }
 
-func (c *newCommand) update(ctx context.Context, std streams) error {
+func (c *newCommand) update(ctx context.Context, std streams) (any, error) {
 	if c.Module != "" {
-		return usage("--update does not rename a module: omit --module")
+		return nil, usage("--update does not rename a module: omit --module")
 	}
 	update, err := scaffold.PlanUpdate(ctx, cmp.Or(c.Name, "."), c.Writ)
 	if err != nil {
-		return &exitcode.UsageError{Err: err}
+		return nil, usage("%w", err)
 	}
 	if err := update.Apply(); err != nil {
-		return err
-	}
-	if c.JSON {
-		return printJSON(std.out, update)
+		return nil, err
 	}
 	rest := "Nothing was changed."
 	if len(update.Written) > 0 {
@@ -104,7 +96,7 @@ func (c *newCommand) update(ctx context.Context, std streams) error {
 	}
 	if update.Backup == "" {
 		_, err = fmt.Fprintf(std.out, "%q already has version %s of the library. %s\n", update.Dir, update.To, rest)
-		return err
+		return update, err
 	}
 	if len(update.Written) > 0 {
 		fmt.Fprintln(std.out, rest)
@@ -116,5 +108,5 @@ func (c *newCommand) update(ctx context.Context, std streams) error {
 	_, err = fmt.Fprintf(std.out, `%q now has version %s of the library. The old copy, with any changes of yours, is in %q.
 Run %s, and commit the result. Workers keep the old library until you rebuild and restart them.
 `, update.Dir, update.To, update.Backup, test)
-	return err
+	return update, err
 }

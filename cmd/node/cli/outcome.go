@@ -1,16 +1,16 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"time"
 
-	nodev1 "writ/proto/writ/node/v1"
-
 	"writ/actors/client"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/exitcode"
+	nodev1 "writ/proto/writ/node/v1"
 )
 
 // keyFlags name one idempotency key of one entity.
@@ -80,7 +80,7 @@ func keyJSON(types *adminclient.Types, res *client.KeyOutcome) keyResult {
 	}
 	out := keyResult{State: res.State.String()}
 	known := map[client.KeyState]string{client.Executed: "yes", client.Cancelled: "no"}
-	out.Executed = or(known[res.State], "unknown") // report any other state as unknown, because a command with this key may still be in flight
+	out.Executed = cmp.Or(known[res.State], "unknown") // report any other state as unknown, because a command with this key may still be in flight
 	if res.Outcome != nil {
 		out.Outcome, out.Replayed = outcomeJSON(types, res.Outcome), res.Outcome.Replayed
 	}

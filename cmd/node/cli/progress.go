@@ -1,7 +1,7 @@
 package cli
 
 import (
-	"fmt"
+	"cmp"
 	"io"
 	"os"
 	"time"
@@ -22,15 +22,13 @@ func progress(w io.Writer, total int, what string) *progressbar.ProgressBar {
 		progressbar.OptionSetVisibility(isTerminal(w)))
 }
 
-// meter shows progress while a file of commands is processed. It draws a bar on a terminal, and otherwise
-// prints occasional log lines.
+// meter shows the progress of many small units of work. It draws a bar on a terminal, and otherwise prints the
+// occasional lines of a tracker.
 type meter struct {
-	out         io.Writer
-	bar         *progressbar.ProgressBar // nil without a terminal
+	bar         *progressbar.ProgressBar
+	lines       *tracker
 	what        string
 	done, total int
-	next        time.Time
-	estimate    estimate
 }
 
 // meterEvery is the interval between progress lines. Short runs print none.
@@ -38,50 +36,30 @@ const meterEvery = 10 * time.Second
 
 // newMeter starts a meter. Pass a total below 1 if it is unknown.
 func newMeter(out io.Writer, total int, what string) *meter {
-	if total < 1 {
-		total = -1
-	}
-	m := &meter{out: out, what: what, total: total, next: time.Now().Add(meterEvery), estimate: newEstimate(0)}
-	if isTerminal(out) {
-		m.bar = progress(out, total, "commands "+what)
-	}
-	return m
+	total = max(total, 0)
+	return &meter{bar: progress(out, cmp.Or(total, -1), what), lines: newTracker(out), what: what, total: total}
 }
 
-func (m *meter) Add() {
-	m.done++
-	if m.bar != nil {
-		_ = m.bar.Add(1)
-		return
+func (m *meter) Add() { m.set(m.done + 1) }
+
+func (m *meter) set(done int) {
+	m.done = done
+	if m.lines.terminal {
+		_ = m.bar.Set(done)
+	} else {
+		m.lines.set(m.what, float64(done), m.total)
 	}
-	if m.done%64 != 0 && m.total < 0 { // read the clock only for every 64th line, to save CPU
-		return
-	}
-	now := time.Now()
-	if now.Before(m.next) {
-		return
-	}
-	m.next = now.Add(meterEvery)
-	if m.total < 0 {
-		fmt.Fprintf(m.out, "%d commands %s\n", m.done, m.what)
-		return
-	}
-	m.estimate.set(float64(m.done))
-	fmt.Fprintf(m.out, "%d of %d commands %s, %s\n", m.done, m.total, m.what, m.estimate.text(float64(m.total)))
 }
 
 // Aside clears the progress bar and then calls write, so that the output of write does not mix with the bar.
 func (m *meter) Aside(write func()) {
-	if m.bar != nil {
-		_ = m.bar.Clear()
-	}
-	write()
+	_ = m.bar.Clear()
+	m.lines.aside(write)
 }
 
 func (m *meter) End() {
-	if m.bar != nil {
-		_ = m.bar.Finish()
-	}
+	_ = m.bar.Finish()
+	m.lines.end()
 }
 
 func isTerminal(w io.Writer) bool {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -9,7 +10,6 @@ import (
 	"time"
 
 	"writ/actors/apps/stored"
-	"writ/actors/client"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -21,26 +21,29 @@ type projectionsCommand struct {
 type projectionsStatusCommand struct {
 	tenantTarget `embed:""`
 
-	Kind    string        `help:"Only this read model."`
-	Timeout time.Duration `help:"How long to retry. Default: 60s, or 5s if no node is reachable."`
-	JSON    bool          `name:"json" help:"Print one JSON object."`
+	Kind        string        `help:"Only this read model."`
+	Timeout     time.Duration `help:"How long to retry. Default: 60s, or 5s if no node is reachable."`
+	reportFlags `embed:""`
 }
 
-// Run implements the subcommand.
-func (c *projectionsStatusCommand) Run(ctx context.Context, std streams, cl *client.Client) (err error) {
+func (c *projectionsStatusCommand) report(ctx context.Context, std streams) (any, error) {
+	cl, err := c.cluster.Client()
+	if err != nil {
+		return nil, err
+	}
 	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	kinds := []string{c.Kind}
 	if c.Kind == "" {
 		if kinds, err = cl.ReadModels(ctx); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	all, healthy := []stored.Projection{}, true
 	for _, kind := range kinds {
 		p, err := cl.Projection(ctx, kind)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		all = append(all, stored.ProjectionOf(p))
 		healthy = healthy && p.GetState() != writv1.Projection_STUCK && p.GetState() != writv1.Projection_INCOMPLETE
@@ -48,15 +51,7 @@ func (c *projectionsStatusCommand) Run(ctx context.Context, std streams, cl *cli
 	if len(all) > 0 && !slices.ContainsFunc(all, func(p stored.Projection) bool { return p.Entities > 0 }) {
 		c.noteAssumedTenant(ctx, c.cluster.Tenant)
 	}
-	if c.JSON {
-		err = printJSON(std.out, map[string][]stored.Projection{"projections": all})
-	} else {
-		err = printProjections(std.out, all)
-	}
-	if err == nil && !healthy {
-		return errSilent
-	}
-	return err
+	return map[string][]stored.Projection{"projections": all}, cmp.Or(printProjections(std.out, all), failUnless(healthy))
 }
 
 func printProjections(out io.Writer, all []stored.Projection) error {
@@ -64,10 +59,9 @@ func printProjections(out io.Writer, all []stored.Projection) error {
 		_, err := fmt.Fprintln(out, "No kind is a read model.")
 		return err
 	}
-	table := newTable(out)
-	_ = row(table, "KIND", "STATE", "SERVING", "NEWEST", "ENTITIES", "BEHIND", "MISSING ENTRIES") // Flush returns any error
+	table := newTable(out, "KIND", "STATE", "SERVING", "NEWEST", "ENTITIES", "BEHIND", "MISSING ENTRIES")
 	for _, p := range all {
-		_ = row(table, p.Kind, strings.ToLower(p.State), p.Serving, p.Revision, p.Entities, p.Behind, p.Missing)
+		table.row(p.Kind, strings.ToLower(p.State), p.Serving, p.Revision, p.Entities, p.Behind, p.Missing)
 	}
 	err := table.Flush()
 	for _, p := range all {

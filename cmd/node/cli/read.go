@@ -76,7 +76,7 @@ func (c *readCommand) query(ctx context.Context, cl *client.Client, types *admin
 		}
 		return nil, nil
 	}
-	fields, err := commandjson.Parse([]byte(or(c.Data, "{}")))
+	fields, err := commandjson.Parse([]byte(cmp.Or(c.Data, "{}")))
 	if err != nil {
 		return nil, usage("--data: %w; give the query's fields in single quotation marks", err)
 	}

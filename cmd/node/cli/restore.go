@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,7 +12,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/apps/saga"
-	"writ/actors/client"
 	"writ/base/metastate"
 	"writ/base/problem"
 	"writ/cmd/node/node"
@@ -145,63 +145,27 @@ type clusterResumeCommand struct {
 	Wait        time.Duration `default:"1m" help:"How long to wait for the shards to be replicated to all initial nodes and for the old cluster to stop, and then for the timers to be released."`
 }
 
-const resumePoll = 200 * time.Millisecond
-
 func (c *clusterResumeCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
-	end, req := time.Now().Add(c.Wait), &nodev1.ResumeRequest{RepeatCalls: c.RepeatCalls, Timers: c.Timers, HoldTimers: c.HoldTimers}
-	if c.DryRun {
-		return c.preview(ctx, std, req)
-	}
-	if s, err := c.cluster.Status(ctx); err == nil && metastate.LatestRestore(s.GetMeta()).GetPaused() {
+	if s, _ := c.cluster.Status(ctx); !c.DryRun && metastate.LatestRestore(s.GetMeta()).GetPaused() {
 		fmt.Fprintln(std.err, "resuming takes up to a minute, so that a client whose clock is ahead causes no duplicate")
 	}
-	res, err := admin.Resume(ctx, req)
-	for err != nil && adminclient.ReasonOf(status.Convert(err)) == client.ReasonNotExecuted && time.Now().Before(end) {
-		<-time.After(resumePoll)
-		res, err = admin.Resume(ctx, req)
-	}
+	req := &nodev1.ResumeRequest{RepeatCalls: c.RepeatCalls, Timers: c.Timers, HoldTimers: c.HoldTimers}
+	res, err := c.cluster.PlanResume(req, c.Wait).Run(ctx, c.DryRun)
 	if err != nil {
 		return nil, err
 	}
-	end = time.Now().Add(c.Wait)
-	for res.GetTimersHeld() && !c.HoldTimers && time.Now().Before(end) && ctx.Err() == nil {
-		<-time.After(resumePoll)
-		// Ignore errors, because the cluster has already been resumed. Also ignore the status of a lagging
-		// node that still reports the cluster as paused.
-		st, _ := admin.Status(ctx, &nodev1.StatusRequest{})
-		if r := metastate.LatestRestore(st.GetMeta()); r != nil && !r.GetPaused() {
-			res.TimersHeld, res.WaitingFor = r.GetTimersHeld(), r.GetWaitingFor()
-		}
-	}
-	defer warnOfHeldSagas(ctx, std, admin)
-	events, timers := "the cluster has already been resumed", "timers are running"
+	events := "the cluster has already been resumed"
 	if res.GetResumed() {
-		events = fmt.Sprintf("event delivery has resumed; sinks resumed: %s; sources resumed: %s",
-			or(strings.Join(res.GetSinks(), ", "), "none"), or(strings.Join(res.GetSources(), ", "), "none"))
+		format := c.tense("event delivery has resumed; sinks resumed: %s; sources resumed: %s", "would resume event delivery; sinks: %s; sources: %s")
+		events = fmt.Sprintf(format, cmp.Or(strings.Join(res.GetSinks(), ", "), "none"), cmp.Or(strings.Join(res.GetSources(), ", "), "none"))
 	}
+	timers := c.tense("timers are running", "")
 	if res.GetTimersHeld() {
-		timers = heldTimers(res.GetWaitingFor())
+		timers = c.tense(heldTimers(res.GetWaitingFor()), "timers would wait for "+res.GetWaitingFor())
 	}
-	_, err = fmt.Fprintf(std.out, "%s\n%s\n", events, timers)
-	return res, err
-}
-
-func (c *clusterResumeCommand) preview(ctx context.Context, std streams, req *nodev1.ResumeRequest) (any, error) {
-	s, err := statusToPreview(ctx, c.cluster)
-	if err != nil {
-		return nil, err
-	}
-	res, err := restore.Resume(s.GetMeta(), req, time.Now())
-	switch {
-	case err != nil:
-		return nil, err
-	case res.GetResumed():
-		fmt.Fprintf(std.out, "would resume event delivery; sinks: %s; sources: %s\n", or(strings.Join(res.GetSinks(), ", "), "none"), or(strings.Join(res.GetSources(), ", "), "none"))
-	default:
-		fmt.Fprintln(std.out, "the cluster has already been resumed")
-	}
-	if res.GetTimersHeld() {
-		fmt.Fprintln(std.out, "timers would wait for", oneLine(res.GetWaitingFor()))
+	printLines(std.out, []string{events, timers})
+	if !c.DryRun {
+		warnOfHeldSagas(ctx, std, admin)
 	}
 	return res, nil
 }
@@ -212,18 +176,13 @@ type clusterStageCommand struct {
 	changeFlags `embed:""`
 }
 
-func (c *clusterStageCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
-	s, err := statusToPreview(ctx, c.cluster)
-	if err == nil && c.DryRun {
-		err = restore.Stage(s.GetMeta())
-	} else if err == nil {
-		_, err = admin.Stage(ctx, &nodev1.StageRequest{})
-	}
+func (c *clusterStageCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+	res, err := c.cluster.PlanStage().Run(ctx, c.DryRun)
 	if err != nil {
 		return nil, err
 	}
 	_, err = fmt.Fprintf(std.out, "the cluster %s commands and events between entities; sinks, sources and timers stay paused\n", c.tense("executes", "would execute"))
-	return &nodev1.StageResponse{}, err
+	return res, err
 }
 
 // warnOfHeldSagas warns if sagas are held, or if it cannot tell.

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"io"
 	"maps"
@@ -24,10 +25,9 @@ func printRestore(out io.Writer, r *restore.Report, dir string) error {
 	} else {
 		fmt.Fprintf(w, "Preview of the %s of cluster %s. Nothing is changed.\n\n", operation, r.FormerClusterID)
 	}
-	table := newTable(w)
-	_ = row(table, "SHARD", "FROM", "INDEX", "ENTITIES", "KEYS", "LAST COMMAND") // a buffer does not fail
+	table := newTable(w, "SHARD", "FROM", "INDEX", "ENTITIES", "KEYS", "LAST COMMAND")
 	for _, s := range r.Shards {
-		_ = row(table, s.Shard, or(s.From, "NOTHING IS LEFT"), s.Index, s.Entities, s.Keys, exactly(s.LastCommand))
+		table.row(s.Shard, cmp.Or(s.From, "NOTHING IS LEFT"), s.Index, s.Entities, s.Keys, exactly(s.LastCommand))
 	}
 	_ = table.Flush()
 	printMissing(w, r)

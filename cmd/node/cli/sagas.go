@@ -129,22 +129,23 @@ func (c *sagasListCommand) Run(ctx context.Context, std streams, admin nodev1.Ad
 	if len(list) == 0 {
 		fmt.Fprintln(std.err, c.noMatch(why))
 	}
-	return printSagas(std.out, list, c.JSON)
+	table := newSagaTable(std.out, c.JSON, len(list))
+	for _, s := range list {
+		sagaRow(table, s)
+	}
+	return table.Flush()
 }
 
-func printSagas(out io.Writer, list []*nodev1.SagaInfo, asJSON bool) (err error) {
-	table := newTable(out)
-	if !asJSON && len(list) > 0 {
-		fmt.Fprintln(table, "TENANT\tENTITY\tSAGA\tCOMMAND\tBEGAN\tSTATE\tSTEP\tPROBLEM\tWAITS FOR")
-	}
-	for i := 0; i < len(list) && err == nil; i++ {
-		if s := explain.SagaOf(list[i]); asJSON {
-			err = json.NewEncoder(out).Encode(s)
-		} else {
-			err = row(table, s.Tenant, s.Entity, s.ID, s.Command, s.BeganAt.Format(time.RFC3339), s.State, s.Step, cmp.Or(s.Problem, "-"), cmp.Or(s.WaitsFor, "-"))
-		}
-	}
-	return cmp.Or(err, table.Flush())
+// newSagaTable returns the table for a number of sagas. An empty one has no header.
+func newSagaTable(out io.Writer, asJSON bool, sagas int) *table {
+	return newListing(out, asJSON || sagas == 0, "TENANT", "ENTITY", "SAGA", "COMMAND", "BEGAN", "STATE", "STEP", "PROBLEM", "WAITS FOR")
+}
+
+// sagaRow adds a saga to a table, and returns its JSON.
+func sagaRow(table *table, info *nodev1.SagaInfo) *explain.Saga {
+	s := explain.SagaOf(info)
+	table.item(s, s.Tenant, s.Entity, s.ID, s.Command, s.BeganAt.Format(time.RFC3339), s.State, s.Step, cmp.Or(s.Problem, "-"), cmp.Or(s.WaitsFor, "-"))
+	return s
 }
 
 type sagasCountCommand struct {
@@ -161,18 +162,11 @@ func (c *sagasCountCommand) Run(ctx context.Context, std streams, admin nodev1.A
 	if len(found.GetCounts()) == 0 {
 		c.noteEntityTenant(ctx, string(c.Tenant), string(c.Entity))
 	}
-	table := newTable(std.out)
-	if !c.JSON {
-		fmt.Fprintln(table, "KIND\tCOMMAND\tSTATE\tSTEP\tPROBLEM\tSAGAS\tOLDEST BEGAN")
-	}
+	table := newListing(std.out, c.JSON, "KIND", "COMMAND", "STATE", "STEP", "PROBLEM", "SAGAS", "OLDEST BEGAN")
 	for _, g := range adminclient.SagaGroups(found.GetCounts()) {
-		if c.JSON {
-			err = errors.Join(err, json.NewEncoder(std.out).Encode(g))
-		} else {
-			err = errors.Join(err, row(table, g.Kind, g.Command, g.State, g.Step, cmp.Or(g.Problem, "-"), g.Count, g.Oldest.Format(time.RFC3339)))
-		}
+		table.item(g, g.Kind, g.Command, g.State, g.Step, cmp.Or(g.Problem, "-"), g.Count, g.Oldest.Format(time.RFC3339))
 	}
-	return cmp.Or(err, table.Flush())
+	return table.Flush()
 }
 
 type sagasShowCommand struct {

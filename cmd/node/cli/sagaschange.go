@@ -11,7 +11,6 @@ import (
 	"writ/actors/apps/saga"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/bulk"
-	"writ/internal/tools/explain"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -97,30 +96,15 @@ func sagasInFile(std streams, path string, list []*nodev1.SagaInfo) ([]*nodev1.S
 func (c *sagaChange) apply(ctx context.Context, std streams, admin nodev1.AdminServiceClient, action adminclient.SagaAction, change *nodev1.ChangeSagaRequest, list []*nodev1.SagaInfo) (any, error) {
 	// A cancellation may meet a saga that has moved on, unless its position has selected it.
 	plan := adminclient.PlanSagas(admin, c.action, change, list, change.GetAction() != nodev1.ChangeSagaRequest_CANCEL || c.Step+c.State != "")
-	if c.Yes {
-		plan.Apply(ctx)
-	} else {
-		plan.Check(ctx)
-	}
-	var taken []*nodev1.SagaInfo
+	plan.Run(ctx, !c.Yes)
+	taken, err := plan.Results()
+	table := newSagaTable(std.out, false, len(taken))
 	var result jsonLines
-	var failed []error
 	var parents []string
-	for _, item := range plan.Items {
-		switch err := fmt.Errorf("%s: %w", oneLine(item.Name), item.Err); {
-		case item.Err == nil:
-			taken, parents = append(taken, item.Saga), append(parents, item.Note)
-			result = append(result, explain.SagaOf(item.Saga))
-		case errors.Is(err, adminclient.ErrUnknown): // it must decide the exit status
-			failed = slices.Insert(failed, 0, err)
-		default:
-			failed = append(failed, err)
-		}
+	for _, item := range taken {
+		result, parents = append(result, sagaRow(table, item.Saga)), append(parents, item.Note)
 	}
-	if more := len(failed) - adminclient.SagasChecked; more > 0 {
-		failed = append(failed[:adminclient.SagasChecked], fmt.Errorf("%d more have failed", more))
-	}
-	err := errors.Join(append(failed, printSagas(std.out, taken, false))...)
+	err = errors.Join(err, table.Flush())
 	switch {
 	case len(list) == 0:
 		fmt.Fprintln(std.err, "no saga matches")

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -36,29 +37,20 @@ type securityStatusCommand struct {
 	Wait        time.Duration `help:"Wait up to this long for all nodes to agree."`
 }
 
-// Run implements the subcommand.
-func (c *securityStatusCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+func (c *securityStatusCommand) report(ctx context.Context, std streams) (any, error) {
 	for over := time.Now().Add(c.Wait); ; <-time.After(250 * time.Millisecond) {
-		res, err := askSecurity(ctx, cluster, &nodev1.KeysRequest{}, nodev1.SecurityServiceClient.Keys)
-		switch {
-		case err != nil:
-		case len(res.GetProblems()) > 0 && time.Now().Before(over):
-			continue
-		case c.JSON:
-			err = printMessage(std.out, res)
-		default:
-			err = printKeys(std.out, res)
+		res, err := askSecurity(ctx, c.cluster, &nodev1.KeysRequest{}, nodev1.SecurityServiceClient.Keys)
+		if err != nil {
+			return nil, err
 		}
-		if err == nil && len(res.GetProblems()) > 0 {
-			return errSilent
+		if agree := len(res.GetProblems()) == 0; agree || !time.Now().Before(over) {
+			return res, cmp.Or(printKeys(std.out, res), failUnless(agree))
 		}
-		return err
 	}
 }
 
 func printKeys(w io.Writer, res *nodev1.KeysResponse) error {
-	table := newTable(w)
-	fmt.Fprintln(table, "NODE\tTLS\tPLAIN\tCERTIFICATE\tEXPIRES\tISSUER\tTRUSTS\tGOSSIP KEYS\tTOKENS")
+	table := newTable(w, "NODE", "TLS", "PLAIN", "CERTIFICATE", "EXPIRES", "ISSUER", "TRUSTS", "GOSSIP KEYS", "TOKENS")
 	for _, n := range res.GetNodes() {
 		if n.GetTls() == "" { // the node did not answer, and is listed among the problems
 			continue
@@ -67,14 +59,10 @@ func printKeys(w io.Writer, res *nodev1.KeysResponse) error {
 		if n.GetExpires() != 0 {
 			plain, expires = fmt.Sprint(n.GetPlainConnections()), time.Unix(n.GetExpires(), 0).UTC().Format(time.RFC3339)
 		}
-		if err := row(table, n.GetNode(), n.GetTls(), plain, or(n.GetCertificate(), "-"), expires, or(n.GetIssuer(), "-"),
-			or(strings.Join(n.GetAuthorities(), ","), "-"), or(strings.Join(n.GetGossipKeys(), ","), "-"), n.GetTokens()); err != nil {
-			return err
-		}
+		table.row(n.GetNode(), n.GetTls(), plain, cmp.Or(n.GetCertificate(), "-"), expires, cmp.Or(n.GetIssuer(), "-"),
+			cmp.Or(strings.Join(n.GetAuthorities(), ","), "-"), cmp.Or(strings.Join(n.GetGossipKeys(), ","), "-"), n.GetTokens())
 	}
-	if err := printIssuers(table, res.GetNodes()); err != nil {
-		return err
-	}
+	printIssuers(table, res.GetNodes())
 	fmt.Fprintln(table)
 	if len(res.GetProblems()) == 0 {
 		fmt.Fprintln(table, "all nodes agree")
@@ -89,23 +77,17 @@ func printKeys(w io.Writer, res *nodev1.KeysResponse) error {
 }
 
 // printIssuers lists each node's issuers, if any node has one.
-func printIssuers(table io.Writer, nodes []*nodev1.NodeKeys) error {
+func printIssuers(table *table, nodes []*nodev1.NodeKeys) {
 	if slices.ContainsFunc(nodes, func(n *nodev1.NodeKeys) bool { return len(n.GetIssuers()) > 0 }) {
 		fmt.Fprintln(table, "\nNODE\tTOKEN ISSUER\tURL\tAUDIENCE\tRULES\tKEYS\tFETCHED\tSKIPPED KEYS")
 	}
 	for _, n := range nodes {
 		for _, issuer := range n.GetIssuers() {
-			fetched := "never"
-			if issuer.GetFetched() != 0 {
-				fetched = time.Unix(issuer.GetFetched(), 0).UTC().Format(time.RFC3339)
-			}
-			if err := row(table, n.GetNode(), issuer.GetName(), issuer.GetUrl(), issuer.GetAudience(), issuer.GetRules(), len(issuer.GetKeyIds()), fetched,
-				or(strings.Join(issuer.GetSkippedKeys(), "; "), "-")); err != nil {
-				return err
-			}
+			fetched := timeOr(issuer.GetFetched()*int64(time.Second), "never")
+			table.row(n.GetNode(), issuer.GetName(), issuer.GetUrl(), issuer.GetAudience(), issuer.GetRules(), len(issuer.GetKeyIds()), fetched,
+				cmp.Or(strings.Join(issuer.GetSkippedKeys(), "; "), "-"))
 		}
 	}
-	return nil
 }
 
 type securityLogCommand struct {
@@ -114,19 +96,14 @@ type securityLogCommand struct {
 	Limit       uint32 `default:"100" help:"Show at most this many entries, newest first. 0 shows all."`
 }
 
-// Run implements the subcommand.
-func (c *securityLogCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	res, err := askSecurity(ctx, cluster, &nodev1.ListOrdersRequest{Who: c.Who, Limit: c.Limit}, nodev1.SecurityServiceClient.ListOrders)
+func (c *securityLogCommand) report(ctx context.Context, std streams) (any, error) {
+	res, err := askSecurity(ctx, c.cluster, &nodev1.ListOrdersRequest{Who: c.Who, Limit: c.Limit}, nodev1.SecurityServiceClient.ListOrders)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if c.JSON {
-		return printMessage(std.out, res)
-	}
-	table := newTable(std.out)
-	fmt.Fprintln(table, "TIME\tWHO\tFROM\tNODE\tORDER\tOUTCOME\tCALLS\tREQUEST")
+	table := newTable(std.out, "TIME", "WHO", "FROM", "NODE", "ORDER", "OUTCOME", "CALLS", "REQUEST")
 	for _, o := range res.GetOrders() {
-		cells := []any{time.Unix(0, o.GetFirst()).UTC().Format(time.RFC3339), or(o.GetWho(), "(no known token)"), o.GetFrom(), o.GetNode(), o.GetMethod(), o.GetOutcome(), o.GetCount()}
+		cells := []any{time.Unix(0, o.GetFirst()).UTC().Format(time.RFC3339), cmp.Or(o.GetWho(), "(no known token)"), o.GetFrom(), o.GetNode(), o.GetMethod(), o.GetOutcome(), o.GetCount()}
 		requests := o.GetRequests()
 		if len(requests) == 0 {
 			requests = []string{"-"}
@@ -134,9 +111,7 @@ func (c *securityLogCommand) Run(ctx context.Context, std streams, cluster *admi
 			requests = append(requests, fmt.Sprintf("and %d more: see the log of %s", more, o.GetNode()))
 		}
 		for _, request := range requests {
-			if err := row(table, append(cells, request)...); err != nil {
-				return err
-			}
+			table.row(append(cells, request)...)
 			cells = slices.Repeat([]any{""}, len(cells))
 		}
 	}
@@ -146,23 +121,19 @@ func (c *securityLogCommand) Run(ctx context.Context, std streams, cluster *admi
 	if res.GetDropped() > 0 {
 		fmt.Fprintf(table, "%d older entries were evicted and remain only in the nodes' logs\n", res.GetDropped())
 	}
-	return table.Flush()
+	return res, table.Flush()
 }
 
 type whoamiCommand struct {
 	statusFlags `embed:""`
 }
 
-// Run implements the subcommand.
-func (c *whoamiCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	id, err := askSecurity(ctx, cluster, &nodev1.WhoAmIRequest{}, nodev1.SecurityServiceClient.WhoAmI)
+func (c *whoamiCommand) report(ctx context.Context, std streams) (any, error) {
+	id, err := askSecurity(ctx, c.cluster, &nodev1.WhoAmIRequest{}, nodev1.SecurityServiceClient.WhoAmI)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if c.JSON {
-		return printMessage(std.out, id)
-	}
-	list := func(items []string, empty string) string { return oneLine(or(strings.Join(items, ", "), empty)) }
+	list := func(items []string, empty string) string { return oneLine(cmp.Or(strings.Join(items, ", "), empty)) }
 	fmt.Fprintf(std.out, "name     %s\ntenant   %s\nmay      %s\nkinds    %s\ntenants  %s\n",
 		oneLine(id.GetName()), oneLine(id.GetTenant()), list(id.GetMay(), ""), list(id.GetKinds(), "all"), list(id.GetTenants(), "its own"))
 	if id.GetRule() != 0 {
@@ -174,5 +145,5 @@ func (c *whoamiCommand) Run(ctx context.Context, std streams, cluster *adminclie
 	if id.GetOpen() {
 		fmt.Fprintln(std.out, "this node has no token file: every caller has all permissions")
 	}
-	return nil
+	return id, nil
 }

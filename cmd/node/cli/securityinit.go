@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -11,7 +12,6 @@ import (
 
 	"writ/base/textutil"
 	"writ/internal/tools/credentials"
-	"writ/internal/tools/exitcode"
 )
 
 const (
@@ -20,43 +20,36 @@ const (
 	composeCredentials = "writ-credentials"
 )
 
-// nodeArguments has a type of its own, because the parser reads a []string as one list with commas.
-type nodeArguments []string
-
 // securityInitCommand creates credentials. It needs no cluster.
 type securityInitCommand struct {
-	Nodes  nodeArguments `arg:"" name:"node" help:"A node's name, as NAME or NAME=ADDRESS,ADDRESS. Its certificate is valid for its name, for these host names and IP addresses, and for loopback."`
-	Dir    string        `default:"writ-credentials" help:"Directory of the credentials. If it has some, only the nodes' certificates are added."`
-	Tenant string        `help:"Tenant of the tokens. Default: default, which has all data from before a cluster had tokens."`
-	Renew  bool          `help:"Replace the nodes' certificates and their keys. A node without addresses keeps those that it has."`
-	JSON   bool          `name:"json" help:"Print one JSON object."`
+	Nodes       words  `arg:"" name:"node" help:"A node's name, as NAME or NAME=ADDRESS,ADDRESS. Its certificate is valid for its name, for these host names and IP addresses, and for loopback."`
+	Dir         string `default:"writ-credentials" help:"Directory of the credentials. If it has some, only the nodes' certificates are added."`
+	Tenant      string `help:"Tenant of the tokens. Default: default, which has all data from before a cluster had tokens."`
+	Renew       bool   `help:"Replace the nodes' certificates and their keys. A node without addresses keeps those that it has."`
+	reportFlags `embed:""`
 }
 
-// Run implements the subcommand.
-func (c *securityInitCommand) Run(std streams) error {
+func (c *securityInitCommand) report(_ context.Context, std streams) (any, error) {
 	nodes, err := credentials.ParseNodes(c.Nodes)
 	if err != nil {
-		return &exitcode.UsageError{Err: err}
+		return nil, usage("%w", err)
 	}
 	plan, err := credentials.Prepare(credentials.Request{Dir: c.Dir, Nodes: nodes, Tenant: c.Tenant, Renew: c.Renew}, time.Now())
 	if err != nil {
-		return &exitcode.UsageError{Err: err}
+		return nil, usage("%w", err)
 	}
 	changed, err := credentials.HideFromDocker(c.Dir)
 	if err != nil {
-		return fmt.Errorf("cannot keep the credentials out of Docker's build context: %w", err)
+		return nil, fmt.Errorf("cannot keep the credentials out of Docker's build context: %w", err)
 	}
 	for _, file := range changed {
 		fmt.Fprintf(std.err, "added the directory to %s\n", file)
 	}
 	if err := plan.Write(); err != nil {
-		return err
-	}
-	if c.JSON {
-		return printJSON(std.out, plan)
+		return nil, err
 	}
 	c.printSummary(std.out, plan, nodes)
-	return nil
+	return plan, nil
 }
 
 func (c *securityInitCommand) printSummary(w io.Writer, plan *credentials.Plan, nodes []credentials.Node) {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -66,7 +67,7 @@ func (c *sourceSendCommand) change(ctx context.Context, std streams, admin nodev
 	if err != nil {
 		return nil, usage("--http: %w", err)
 	}
-	id := or(c.ID, "msg_"+rand.Text())
+	id := cmp.Or(c.ID, "msg_"+rand.Text())
 	if req.Header, err = source.Sign(adminclient.EffectiveJSON(list.GetDefinitions()[0]), definitions.Secrets(c.Secrets), id, []byte(c.Data), c.Header); err != nil {
 		return nil, fmt.Errorf("source %s: %w", c.Name, err)
 	}

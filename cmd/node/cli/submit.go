@@ -180,7 +180,7 @@ func (c *submitCommand) resolve(ctx context.Context, std streams, cl *client.Cli
 		return command, err
 	}
 	// An earlier version of the kind may have executed what the current one refuses.
-	fields, malformed := commandjson.Parse([]byte(or(c.JSON.body, "{}")))
+	fields, malformed := commandjson.Parse([]byte(cmp.Or(c.JSON.body, "{}")))
 	if malformed != nil || exitcode.Of(err) == exitcode.Usage {
 		return nil, err
 	}
@@ -195,7 +195,7 @@ func (c *submitCommand) resolve(ctx context.Context, std streams, cl *client.Cli
 
 // command builds the command's message from the type in --command and the fields in --json or --data.
 func (c *submitCommand) command(types *adminclient.Types, std streams) (*anypb.Any, error) {
-	fields, err := commandjson.Parse([]byte(or(c.JSON.body, "{}")))
+	fields, err := commandjson.Parse([]byte(cmp.Or(c.JSON.body, "{}")))
 	if err != nil {
 		flag := "--json"
 		if c.Data != nil {

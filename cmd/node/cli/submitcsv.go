@@ -95,7 +95,7 @@ func (c *submitCommand) csvLayout(ctx context.Context, cl *client.Client, types 
 			return nil, usage("--time-zone %q is not known: give a name such as UTC or Europe/Berlin", c.TimeZone)
 		}
 	}
-	if layout.Constants, err = commandjson.Parse([]byte(or(c.JSON.body, "{}"))); err != nil {
+	if layout.Constants, err = commandjson.Parse([]byte(cmp.Or(c.JSON.body, "{}"))); err != nil {
 		return nil, usage("--data: %w", err)
 	}
 	command, err := types.FindMessageByURL(c.Command)

@@ -66,7 +66,7 @@ func (c *submitCommand) runFile(ctx context.Context, std streams, cluster *admin
 	sum, err := bulk.Run(ctx, cluster, bulk.Config{
 		File: c.File, Results: c.Results, From: c.From, Clients: c.Clients, Check: c.Check, KeepGoing: c.KeepGoing, Timeout: c.Timeout,
 		IssuedAt: time.Time(c.Issued), Rate: c.Rate, CSV: layout,
-		Log: std.err, NewMeter: func(total int, what string) bulk.Meter { return newMeter(std.err, total, what) },
+		Log: std.err, NewMeter: func(total int, what string) bulk.Meter { return newMeter(std.err, total, "commands "+what) },
 	})
 	var printErr error
 	switch {

@@ -11,7 +11,7 @@ func TestRowsStayRows(t *testing.T) {
 	var out strings.Builder
 	table := newTable(&out)
 	for _, cells := range [][]any{{"ENTITY", "REASON"}, {"account/å b", 7}, {"account/a\tb", "first\nsecond \x1b[2J"}} {
-		noError(t, row(table, cells...))
+		table.row(cells...)
 	}
 	noError(t, table.Flush())
 	const want = "ENTITY        REASON\n" +

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -17,43 +18,36 @@ type tenantsCommand struct {
 }
 
 type tenantsListCommand struct {
-	target   `embed:""`
-	LoadOnly bool   `help:"Skip storage, which takes a scan of all entities. The busiest tenants come first."`
-	Limit    uint32 `default:"1000" help:"Show at most this many tenants."`
-	JSON     bool   `name:"json" help:"Print one JSON object."`
+	target      `embed:""`
+	LoadOnly    bool   `help:"Skip storage, which takes a scan of all entities. The busiest tenants come first."`
+	Limit       uint32 `default:"1000" help:"Show at most this many tenants."`
+	reportFlags `embed:""`
 }
 
-// Run implements the subcommand.
-func (c *tenantsListCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+func (c *tenantsListCommand) report(ctx context.Context, std streams) (any, error) {
 	if c.Limit == 0 {
-		return usage("--limit must be at least 1")
+		return nil, usage("--limit must be at least 1")
 	}
-	res, err := nodev1.NewTenantServiceClient(cluster.Conn(adminclient.HasShards)).ListTenants(ctx, &nodev1.ListTenantsRequest{Limit: c.Limit, LoadOnly: c.LoadOnly})
+	res, err := nodev1.NewTenantServiceClient(c.cluster.Conn(adminclient.HasShards)).ListTenants(ctx, &nodev1.ListTenantsRequest{Limit: c.Limit, LoadOnly: c.LoadOnly})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if len(res.GetSilent()) > 0 {
 		fmt.Fprintf(std.err, "warning: the load on %s is missing: no answer\n", strings.Join(res.GetSilent(), ", "))
 	}
-	if c.JSON {
-		return printMessage(std.out, res)
-	}
-	table := newTable(std.out)
-	fmt.Fprintln(table, "TENANT\tENTITIES\tDELETED\tSTORED\tCALLS\tREFUSED\tIN FLIGHT\tSTREAMS\tCONNECTIONS\tLIMITS")
+	table := newTable(std.out, "TENANT", "ENTITIES", "DELETED", "STORED", "CALLS", "REFUSED", "IN FLIGHT", "STREAMS", "CONNECTIONS", "LIMITS")
 	for _, t := range res.GetTenants() {
 		stored, load := t.GetStored(), t.GetLoad()
 		cells := []any{t.GetTenant(), "-", "-", "-"}
 		if !c.LoadOnly {
 			cells = []any{t.GetTenant(), stored.GetEntities(), stored.GetDeleted(), sizeText(int64(stored.GetStateBytes() + stored.GetTableBytes()))}
 		}
-		if err := row(table, append(cells, load.GetCalls(), load.GetRefused(), load.GetInFlight(), load.GetStreams(), load.GetConnections(), limitsText(t.GetLimits()))...); err != nil {
-			return err
-		}
+		table.row(append(cells, load.GetCalls(), load.GetRefused(), load.GetInFlight(), load.GetStreams(), load.GetConnections(), limitsText(t.GetLimits()))...)
 	}
 	if res.GetMore() > 0 {
 		fmt.Fprintf(table, "and %d more: raise --limit\n", res.GetMore())
 	}
-	return table.Flush()
+	return res, table.Flush()
 }
 
 func limitsText(l *nodev1.TenantLimits) string {
@@ -66,5 +60,5 @@ func limitsText(l *nodev1.TenantLimits) string {
 	add("rate", l.GetRate())
 	add("in_flight", l.GetInFlight())
 	add("streams", l.GetStreams())
-	return or(strings.Join(set, ","), "-")
+	return cmp.Or(strings.Join(set, ","), "-")
 }

@@ -59,10 +59,7 @@ func (c *timersListCommand) Run(ctx context.Context, std streams, admin nodev1.A
 	if err != nil {
 		return err
 	}
-	table := newTable(std.out)
-	if !c.JSON {
-		fmt.Fprintln(table, "SHARD\tTENANT\tENTITY\tTIMER\tDUE\tLATE\tDOES\tEVERY\tSTATUS\tFAILURES\tREASON")
-	}
+	table := newListing(std.out, c.JSON, "SHARD", "TENANT", "ENTITY", "TIMER", "DUE", "LATE", "DOES", "EVERY", "STATUS", "FAILURES", "REASON")
 	found := false
 	if err := adminclient.EachShard(ctx, admin, func(shard uint32) error {
 		if c.Shard != nil && !shards.Tree().Covers(*c.Shard, shard) {
@@ -71,11 +68,8 @@ func (c *timersListCommand) Run(ctx context.Context, std streams, admin nodev1.A
 		req.Shard = shard
 		timers, err := adminclient.Timers(ctx, admin, req)
 		for i := 0; i < len(timers) && err == nil; i++ {
-			if t := timers[i]; c.JSON {
-				err = printLine(std.out, t)
-			} else {
-				err = row(table, append([]any{shard, t.GetEntity().GetTenant(), nameOf(t.GetEntity()), t.GetName()}, timerColumns(t)...)...)
-			}
+			t := timers[i]
+			table.item(t, append([]any{shard, t.GetEntity().GetTenant(), nameOf(t.GetEntity()), t.GetName()}, timerColumns(t)...)...)
 			found = true
 		}
 		return err

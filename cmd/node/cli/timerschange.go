@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -60,31 +61,25 @@ func (c *timerChange) apply(ctx context.Context, std streams, admin nodev1.Admin
 	}
 	single := list.Entity != "" && name != "" && c.action != "retry"
 	req.WithoutSagas = !single // a node says what to do instead of changing a saga's timer
-	var changed jsonLines
 	action := nodev1.ChangeTimerRequest_Action(nodev1.ChangeTimerRequest_Action_value[strings.ToUpper(c.action)])
-	err = eachTimer(ctx, admin, req, name, func(t *nodev1.TimerInfo) (err error) {
+	plan, unlisted := adminclient.PlanTimers(ctx, admin, action, req, name)
+	if len(plan.Items) == 0 && unlisted == nil {
+		c.noteEntityTenant(ctx, list.Tenant, list.Entity)
+		if !req.GetParkedOnly() {
+			return nil, fmt.Errorf(`%s has no timer %q: see "writ timers list --entity"`, oneLine(list.Entity), name)
+		}
+		unlisted = adminclient.CheckKinds(ctx, admin, req.GetKind())
+	}
+	plan.Run(ctx, c.DryRun)
+	passed, err := plan.Results()
+	if err = errors.Join(err, unlisted); err != nil && len(passed) == 0 {
+		return nil, err
+	}
+	var changed jsonLines
+	for _, item := range passed {
+		changed = append(changed, item.Timer)
 		if c.DryRun {
-			_, err = fmt.Fprintf(std.out, "would %s timer %q of %s in tenant %s, due %s\n", c.action, t.GetName(), oneLine(nameOf(t.GetEntity())), oneLine(t.GetEntity().GetTenant()), timerColumns(t)[0])
-		} else {
-			_, err = admin.ChangeTimer(ctx, &nodev1.ChangeTimerRequest{Entity: t.GetEntity(), Name: t.GetName(), Action: action, Set: t.GetTimer().GetSet()})
-		}
-		if err == nil {
-			changed = append(changed, t)
-		}
-		return err
-	})
-	if len(changed) == 0 {
-		if err == nil {
-			c.noteEntityTenant(ctx, list.Tenant, list.Entity)
-		}
-		if err == nil && !req.GetParkedOnly() {
-			err = fmt.Errorf(`%s has no timer %q: see "writ timers list --entity"`, oneLine(list.Entity), name)
-		}
-		if err == nil {
-			err = adminclient.CheckKinds(ctx, admin, req.GetKind())
-		}
-		if err != nil {
-			return nil, err
+			fmt.Fprintf(std.out, "would %s %s, due %s\n", c.action, oneLine(item.Name), timerColumns(item.Timer)[0])
 		}
 	}
 	switch {
@@ -97,30 +92,4 @@ func (c *timerChange) apply(ctx context.Context, std streams, admin nodev1.Admin
 		fmt.Fprintf(std.out, "%s %s.\n", map[string]string{"retry": "Retrying", "reset": "Reset"}[c.action], count(len(changed), "timer"))
 	}
 	return changed, err
-}
-
-// eachTimer visits the timers that req lists. If name is not empty, it visits only those with that name.
-func eachTimer(ctx context.Context, admin nodev1.AdminServiceClient, req *nodev1.ListTimersRequest, name string, visit func(*nodev1.TimerInfo) error) error {
-	return adminclient.EachShard(ctx, admin, func(shard uint32) error {
-		req.Shard, req.Limit = shard, adminclient.MaxListed
-		list, err := adminclient.Timers(ctx, admin, req)
-		if err != nil {
-			return err
-		}
-		for _, t := range list {
-			// If a name is given, skip timers with other names. "writ timers reset" requests the timers with
-			// any problem (AllProblems), but must change only those that were scheduled too far in the
-			// future, whose problem is "ahead".
-			if name != "" && t.GetName() != name || req.GetAllProblems() && t.GetProblem() != "ahead" {
-				continue
-			}
-			if err := visit(t); err != nil {
-				return err
-			}
-		}
-		if len(list) == adminclient.MaxListed && req.GetParkedOnly() {
-			return fmt.Errorf("only its first %d timers with problems were listed: run the command again", adminclient.MaxListed)
-		}
-		return nil
-	})
 }

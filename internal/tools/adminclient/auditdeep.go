@@ -46,10 +46,7 @@ func (r *AuditReport) AddBackground(ctx context.Context, admin nodev1.AdminServi
 		}
 		b := BackgroundAudit{
 			Shard: res.GetShard(), Node: res.GetNode(), Effects: res.GetEffects(), Keys: res.GetKeys(),
-			LanesChecked: res.GetLanesChecked(), Findings: res.GetFindings(),
-		}
-		if at := res.GetFinishedAt(); at != 0 {
-			b.RecountedAt = time.Unix(0, at).UTC()
+			LanesChecked: res.GetLanesChecked(), Findings: res.GetFindings(), RecountedAt: TimeOf(res.GetFinishedAt()),
 		}
 		r.Background = append(r.Background, b)
 		r.OK = r.OK && len(b.Findings) == 0

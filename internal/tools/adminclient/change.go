@@ -148,7 +148,7 @@ func (c Change) SkipsOnly() bool { return c.Action == nodev1.ChangeLaneRequest_S
 // shows as the first waiting one, even if the lane has moved on since l was fetched. If a skip leaves the
 // lane stopped, Apply returns a message for the user, who might otherwise think that nothing happened.
 func (c Change) Apply(ctx context.Context, admin nodev1.AdminServiceClient, l *Lane) (note string, err error) {
-	req := &nodev1.ChangeLaneRequest{Verb: c.Action, Reason: c.Because, Lane: &nodev1.LaneName{Source: l.Info.GetSource(), Destination: l.Info.GetDestination()}}
+	req := &nodev1.ChangeLaneRequest{Verb: c.Action, Reason: c.Because, Lane: l.name()}
 	if c.Action == nodev1.ChangeLaneRequest_SKIP {
 		req.Sequence = l.Info.GetLane().GetConfirmed() + 1
 	}

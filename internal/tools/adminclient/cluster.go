@@ -254,11 +254,8 @@ func AnswersStatus(ctx context.Context, conn grpc.ClientConnInterface) error {
 
 // HasShards is a [Probe] that accepts a node only if the node knows the cluster's shards.
 func HasShards(ctx context.Context, conn grpc.ClientConnInterface) error {
-	s, err := nodev1.NewAdminServiceClient(conn).Status(ctx, &nodev1.StatusRequest{})
-	if err != nil {
-		return err
-	}
-	return Readable(KnowsShards(s))
+	_, err := ShardsStatus(ctx, nodev1.NewAdminServiceClient(conn))
+	return err
 }
 
 // KnowsDeploys is a Probe for a node that has every finished deploy. One that is starting knows only its compiled kinds.

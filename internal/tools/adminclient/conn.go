@@ -303,9 +303,7 @@ func (c *Cluster) connect(ctx context.Context, first int, probe Probe) (*nodeCon
 			return nil, last
 		}
 		c.notice.retrying(errs[0])
-		select {
-		case <-time.After(connectBackoff):
-		case <-ctx.Done():
+		if !syncutil.Sleep(ctx, connectBackoff) {
 			return nil, last
 		}
 	}

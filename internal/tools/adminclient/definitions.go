@@ -23,9 +23,7 @@ func Definitions(ctx context.Context, admin nodev1.AdminServiceClient, class nod
 	if err != nil {
 		return nil, err
 	}
-	entries := status.GetMeta().GetNodes()
-	maps.DeleteFunc(entries, func(_ string, e *nodev1.NodeEntry) bool { return e.GetState() == nodev1.NodeEntry_REMOVED })
-	nodes := slices.Sorted(maps.Keys(entries))
+	nodes := NodeNames(status)
 	views := make([]*nodev1.ListDefinitionsResponse, len(nodes))
 	var wg sync.WaitGroup
 	for i, node := range nodes {
@@ -113,15 +111,18 @@ func DefinitionState(info *nodev1.DefinitionInfo, lanes Survey) string {
 	return cmp.Or(strings.Join(words, ", "), "ready")
 }
 
-// PlanResume plans to resume a sink or a source. Check and Apply put the node's answer into the item.
-func PlanResume(admin nodev1.AdminServiceClient, class nodev1.Definition_Class, name string) *Plan {
-	item := &Item{Name: name, Revision: name, command: "writ " + strings.ToLower(class.String()) + "s resume " + name}
+// PlanDefinitions plans a change of sinks or sources. Its one item gets the node's answer.
+func PlanDefinitions(admin nodev1.AdminServiceClient, req *nodev1.ChangeDefinitionsRequest) *Plan {
+	item := &Item{Name: strings.Join(req.GetResume(), " ")}
 	item.send = func(ctx context.Context, dryRun bool) (err error) {
-		item.Definition, err = admin.ChangeDefinitions(ctx, &nodev1.ChangeDefinitionsRequest{Class: class, Resume: []string{name}, DryRun: dryRun})
+		req.DryRun = dryRun
+		item.Definition, err = admin.ChangeDefinitions(ctx, req)
 		return err
 	}
-	return &Plan{
-		Items: []*Item{item}, Follows: "It continues with the work that has been waiting.", Command: item.command,
-		Permissions: []auth.Permission{auth.ManageDefinitions, auth.Pause}, DryRuns: true,
+	p := &Plan{Items: []*Item{item}, Permissions: []auth.Permission{auth.ManageDefinitions}, DryRuns: true}
+	if item.Name != "" { // the console offers only this change
+		item.Revision, item.command = item.Name, "writ "+strings.ToLower(req.GetClass().String())+"s resume "+item.Name
+		p.Follows, p.Permissions = "It continues with the work that has been waiting.", append(p.Permissions, auth.Pause)
 	}
+	return p.nameItems()
 }

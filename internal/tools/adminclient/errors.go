@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"slices"
 	"strings"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -87,11 +86,10 @@ func ReasonOf(st *status.Status) string {
 }
 
 // isNoLane reports whether err says that a lane does not exist. One that was just listed may have been removed.
-func isNoLane(err error) bool {
-	return slices.ContainsFunc(status.Convert(err).Details(), func(d any) bool {
-		info, _ := d.(*errdetails.ErrorInfo)
-		return info.GetMetadata()[rpc.NoLaneDetail] != ""
-	})
+func isNoLane(err error) bool { return hasDetail(err, rpc.NoLaneDetail) }
+
+func hasDetail(err error, key string) bool {
+	return rpc.ErrorInfo(status.Convert(err).Proto()).GetMetadata()[key] != ""
 }
 
 // Unreachable reports whether err means that no node has answered.

@@ -2,6 +2,7 @@ package adminclient
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -55,10 +56,19 @@ func (j Jobs) Start(ctx context.Context, req *nodev1.StartJobRequest) (*nodev1.J
 	return res.GetJob(), err
 }
 
-// Change pauses, resumes, cancels or retries a job, or changes its rate.
-func (j Jobs) Change(ctx context.Context, req *nodev1.ChangeJobRequest) (*nodev1.Job, error) {
-	res, inDoubt, err := changeJobs(ctx, func(ctx context.Context) (*nodev1.ChangeJobResponse, error) { return j.service.ChangeJob(ctx, req) })
-	return res.GetJob(), withDoubt(err, inDoubt)
+// PlanChange plans to pause, resume, cancel, retry or forget a job, or to change its rate. A dry run returns the job as it is.
+func (j Jobs) PlanChange(req *nodev1.ChangeJobRequest) Operation[*nodev1.Job] {
+	return func(ctx context.Context, dryRun bool) (*nodev1.Job, error) {
+		if !dryRun {
+			res, inDoubt, err := changeJobs(ctx, func(ctx context.Context) (*nodev1.ChangeJobResponse, error) { return j.service.ChangeJob(ctx, req) })
+			return res.GetJob(), withDoubt(err, inDoubt)
+		}
+		job, err := j.Get(ctx, req.GetTenant(), req.GetName())
+		if reason, message := jobs.Refusal(job, req.GetAction()); err == nil && reason != "" {
+			err = errors.New(message)
+		}
+		return job, err
+	}
 }
 
 // Get returns one job with its problems.

@@ -112,6 +112,12 @@ func KnowsShards(s *nodev1.StatusResponse) error {
 	return status.Errorf(codes.Unavailable, "node %s knows of no shards: name another one in --addr, or wait until it is ready (its /readyz shows what it is waiting for)", s.GetNode())
 }
 
+// ShardsStatus asks a node for its status, and fails unless it knows the cluster's shards.
+func ShardsStatus(ctx context.Context, admin nodev1.AdminServiceClient) (*nodev1.StatusResponse, error) {
+	s, err := admin.Status(ctx, &nodev1.StatusRequest{})
+	return s, cmp.Or(err, Readable(KnowsShards(s)))
+}
+
 // CheckKinds returns an error if one of the given kinds is not defined on the node. It ignores empty names.
 // Call it only to explain why a filter has matched nothing: a filter for an undefined kind can be valid,
 // because stored events can belong to a kind that the node's binary lacks.
@@ -164,8 +170,8 @@ func EachLane(ctx context.Context, admin nodev1.AdminServiceClient, which *nodev
 
 // ShardMap asks a node for the cluster's shards.
 func ShardMap(ctx context.Context, admin nodev1.AdminServiceClient) (sharding.Map, error) {
-	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
-	if err = cmp.Or(err, KnowsShards(status)); err != nil {
+	status, err := ShardsStatus(ctx, admin)
+	if err != nil {
 		return sharding.Map{}, err
 	}
 	return shardmap.Of(status.GetMeta())

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"writ/base/syncutil"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -41,12 +42,9 @@ func (w *Observer) Connect(ctx context.Context) (nodev1.AdminServiceClient, erro
 	return nodev1.NewAdminServiceClient(conn), conn.Connect(ctx)
 }
 
-// Require makes Status skip nodes whose meta state is older than version.
-func (w *Observer) Require(version uint64) { w.version = max(w.version, version) }
-
 // Status returns the cluster's status, from the node that answered most recently. If that node fails or its
 // meta state is out of date, Status asks the other nodes.
-func (w *Observer) Status(ctx context.Context) (*nodev1.StatusResponse, error) {
+func (w *Observer) Status(ctx context.Context) (s *nodev1.StatusResponse, err error) {
 	if w.conn != nil {
 		asked, cancel := context.WithTimeout(ctx, probeTimeout)
 		s, err := w.ask(asked, w.conn)
@@ -56,10 +54,6 @@ func (w *Observer) Status(ctx context.Context) (*nodev1.StatusResponse, error) {
 		}
 		w.Close()
 	}
-	return w.choose(ctx)
-}
-
-func (w *Observer) choose(ctx context.Context) (s *nodev1.StatusResponse, err error) {
 	w.conn, err = w.cluster.connect(ctx, 0, func(ctx context.Context, conn grpc.ClientConnInterface) (err error) {
 		s, err = w.ask(ctx, conn)
 		return err
@@ -68,12 +62,9 @@ func (w *Observer) choose(ctx context.Context) (s *nodev1.StatusResponse, err er
 }
 
 func (w *Observer) ask(ctx context.Context, conn grpc.ClientConnInterface) (*nodev1.StatusResponse, error) {
-	s, err := nodev1.NewAdminServiceClient(conn).Status(ctx, &nodev1.StatusRequest{})
+	s, err := ShardsStatus(ctx, nodev1.NewAdminServiceClient(conn))
 	if err != nil {
 		return nil, err
-	}
-	if err := KnowsShards(s); err != nil {
-		return nil, Readable(err)
 	}
 	switch version := s.GetMeta().GetVersion(); {
 	case w.leaving != "" && s.GetNode() == w.leaving:
@@ -129,8 +120,6 @@ func Await(ctx context.Context, wait time.Duration, status func(context.Context)
 	begin := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	tick := time.NewTicker(250 * time.Millisecond)
-	defer tick.Stop()
 	var revertedSince time.Time
 	for {
 		s, err := status(ctx)
@@ -151,11 +140,9 @@ func Await(ctx context.Context, wait time.Duration, status func(context.Context)
 		case time.Since(revertedSince) > revertedAfter:
 			return p, reverted
 		}
-		select {
-		case <-ctx.Done():
+		if !syncutil.Sleep(ctx, 250*time.Millisecond) {
 			p.Seconds = time.Since(begin).Seconds()
 			return p, errors.Join(fmt.Errorf("not finished within %v; the operation continues in the background: see writ cluster status", wait), err)
-		case <-tick.C:
 		}
 	}
 }

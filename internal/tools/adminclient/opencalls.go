@@ -63,7 +63,7 @@ func (c *OpenCall) read(ctx context.Context, admin nodev1.AdminServiceClient, me
 
 // showLane reads a listed lane again, with its first event. One that has been removed since is shown as drained.
 func showLane(ctx context.Context, admin nodev1.AdminServiceClient, l Lane) (*nodev1.ShowLaneResponse, error) {
-	res, err := admin.ShowLane(ctx, &nodev1.ShowLaneRequest{Lane: &nodev1.LaneName{Source: l.Info.GetSource(), Destination: l.Info.GetDestination()}, Limit: 1})
+	res, err := admin.ShowLane(ctx, &nodev1.ShowLaneRequest{Lane: l.name(), Limit: 1})
 	if isNoLane(err) {
 		return &nodev1.ShowLaneResponse{Lane: drained(l.Info)}, nil
 	}
@@ -89,8 +89,37 @@ func firstEvent(ctx context.Context, admin nodev1.AdminServiceClient, l Lane) (*
 	return event, nil
 }
 
-// GiveUp stops the call's attempts, and waits briefly until its lane has acted on that.
-func (c *OpenCall) GiveUp(ctx context.Context, admin nodev1.AdminServiceClient, dryRun bool) (*nodev1.SettleCallResponse, error) {
+// PlanGiveUp plans to stop the attempts of calls. Check and Apply note what becomes of each.
+func PlanGiveUp(admin nodev1.AdminServiceClient, calls []*OpenCall) *Plan {
+	p := &Plan{}
+	for _, c := range calls {
+		item := &Item{Name: "event " + c.GetEventId(), Call: c.Call}
+		item.send = func(ctx context.Context, dryRun bool) error {
+			res, err := c.giveUp(ctx, admin, dryRun)
+			item.Note = c.afterGivingUp(res)
+			return err
+		}
+		p.Items = append(p.Items, item)
+	}
+	return p
+}
+
+func (c *OpenCall) afterGivingUp(res *nodev1.SettleCallResponse) string {
+	result, parks := "it has had no effect, and counts as declined", fmt.Sprintf(`it parks for "writ sinks settle %s"`, c.event.GetDestination().GetKind())
+	switch {
+	case res.GetRunning():
+		result = "its running attempt is the last, and if that leaves it in doubt, " + parks
+	case res.GetInDoubt():
+		result = "it may have taken effect, so " + parks
+	}
+	if c.Lane.Info.GetLane().GetStatus() == recordv1.Lane_PAUSED {
+		result += " once its lane is resumed"
+	}
+	return result
+}
+
+// giveUp stops the call's attempts, and waits briefly until its lane has acted on that.
+func (c *OpenCall) giveUp(ctx context.Context, admin nodev1.AdminServiceClient, dryRun bool) (*nodev1.SettleCallResponse, error) {
 	if c.event.GetDirect().GetStarted() != nil && !dryRun {
 		if err := c.keepInLane(ctx, admin); err != nil {
 			return nil, err

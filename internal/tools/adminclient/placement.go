@@ -9,6 +9,12 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
+// NodeNames returns the sorted names of the nodes that have not been removed.
+func NodeNames(s *nodev1.StatusResponse) []string {
+	nodes := s.GetMeta().GetNodes()
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(nodes)), func(name string) bool { return nodes[name].GetState() == nodev1.NodeEntry_REMOVED })
+}
+
 // LeadsOf returns an upper bound on the number of shards that a node leads. It counts the shards that have
 // this node as their leader, and those whose leader is unknown.
 func LeadsOf(s *nodev1.StatusResponse, node string) int {

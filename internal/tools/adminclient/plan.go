@@ -2,18 +2,21 @@ package adminclient
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
 	"golang.org/x/sync/errgroup"
 
+	"writ/base/textutil"
 	"writ/internal/api/auth"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
-// Plan says what an admin operation would change. The command line and the console only render it.
+// Plan says what an admin operation on several items would change. The command line and the console only render it.
 type Plan struct {
 	Items []*Item `json:"items"`
 	// Follows describes the consequences, and Warnings what the operator should know first.
@@ -40,6 +43,7 @@ type Item struct {
 	Lane       Lane                              `json:"-"`
 	Call       *sinkv1.Call                      `json:"-"`
 	Saga       *nodev1.SagaInfo                  `json:"-"`
+	Timer      *nodev1.TimerInfo                 `json:"-"`
 	Problem    *sourcev1.Problem                 `json:"-"`
 	Definition *nodev1.ChangeDefinitionsResponse `json:"-"`
 	// Note is a remark for the operator, and Err is the result of the latest Check or Apply.
@@ -62,8 +66,44 @@ func (p *Plan) Apply(ctx context.Context) {
 	}
 }
 
+// Run checks the plan in a dry run, and otherwise applies it.
+func (p *Plan) Run(ctx context.Context, dryRun bool) {
+	if dryRun {
+		p.Check(ctx)
+	} else {
+		p.Apply(ctx)
+	}
+}
+
+// failuresShown limits the items that the error of a plan names.
+const failuresShown = 10
+
+// Results returns the items that have passed the latest Check or Apply, and an error that names the others.
+func (p *Plan) Results() (passed []*Item, _ error) {
+	var failed []error
+	for _, item := range p.Items {
+		switch err := fmt.Errorf("%s: %w", textutil.OneLine(item.Name), Readable(item.Err)); {
+		case item.Err == nil:
+			passed = append(passed, item)
+		case errors.Is(err, ErrUnknown): // it must not be left out, because it decides the exit status
+			failed = slices.Insert(failed, 0, err)
+		default:
+			failed = append(failed, err)
+		}
+	}
+	if more := len(failed) - failuresShown; more > 0 {
+		failed = append(failed[:failuresShown], fmt.Errorf("%d more have failed", more))
+	}
+	return passed, errors.Join(failed...)
+}
+
 func (p *Plan) sendEach(ctx context.Context, dryRun bool) {
-	Concurrently(len(p.Items), func(i int) { p.Items[i].Err = p.Items[i].send(ctx, dryRun) })
+	var group errgroup.Group
+	group.SetLimit(callsAtOnce)
+	for _, item := range p.Items {
+		group.Go(func() error { item.Err = item.send(ctx, dryRun); return nil })
+	}
+	_ = group.Wait() // each item keeps its own error
 }
 
 // Drop removes the items for which unwanted returns true. The command then names each of the others.
@@ -87,12 +127,10 @@ func (p *Plan) nameItems() *Plan {
 // callsAtOnce is the number of items that a tool reads or changes concurrently.
 const callsAtOnce = 32
 
-// Concurrently calls do for each number below n, and waits for all calls.
-func Concurrently(n int, do func(i int)) {
-	var group errgroup.Group
-	group.SetLimit(callsAtOnce)
-	for i := range n {
-		group.Go(func() error { do(i); return nil })
-	}
-	_ = group.Wait() // no call fails
+// Operation is the plan of an admin operation that succeeds or fails as a whole.
+type Operation[Result any] func(ctx context.Context, dryRun bool) (Result, error)
+
+// Run applies the operation. A dry run returns the result that it would have, and changes nothing.
+func (o Operation[Result]) Run(ctx context.Context, dryRun bool) (Result, error) {
+	return o(ctx, dryRun)
 }

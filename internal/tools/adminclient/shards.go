@@ -2,7 +2,6 @@ package adminclient
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -85,10 +84,7 @@ type Node struct {
 
 func nodesOf(cluster *nodev1.StatusResponse, g *writv1.Guarantee, shards []Shard) (nodes []Node) {
 	entries := cluster.GetMeta().GetNodes()
-	for _, name := range slices.Sorted(maps.Keys(entries)) {
-		if entries[name].GetState() == nodev1.NodeEntry_REMOVED {
-			continue
-		}
+	for _, name := range NodeNames(cluster) {
 		n := Node{Name: name, State: strings.ToLower(entries[name].GetState().String()), Zone: entries[name].GetZone()}
 		if !answers(cluster, g, name) {
 			n.State = "down"

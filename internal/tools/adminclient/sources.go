@@ -13,8 +13,8 @@ import (
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
-// ProblemsPerCall is the maximum number of problems that a node accepts in one request.
-const ProblemsPerCall = 100
+// problemsPerCall is the maximum number of problems that a node accepts in one request.
+const problemsPerCall = 100
 
 // SourceStatus fetches a source's status. If first is 0, it has the latest problems. Otherwise it has the problems from
 // that number on, at least up to the number last.
@@ -41,6 +41,34 @@ func ProblemCause(p *sourcev1.Problem) string {
 		return "conflicting"
 	}
 	return "unreadable"
+}
+
+// PlanForget plans to delete problems of a source. If they need several requests, it checks them all first.
+func PlanForget(service sourcev1.SourceServiceClient, req *sourcev1.ForgetRequest) Operation[*sourcev1.ForgetResponse] {
+	chunks := slices.Collect(slices.Chunk(req.GetNumbers(), problemsPerCall))
+	if req.GetAll() {
+		chunks = [][]uint64{nil}
+	}
+	send := func(ctx context.Context, dryRun bool) (*sourcev1.ForgetResponse, error) {
+		sum := &sourcev1.ForgetResponse{}
+		for _, numbers := range chunks {
+			req.Numbers, req.DryRun = numbers, dryRun
+			part, err := service.Forget(ctx, req)
+			if err != nil {
+				return nil, err
+			}
+			sum.Forgotten += part.GetForgotten()
+		}
+		return sum, nil
+	}
+	return func(ctx context.Context, dryRun bool) (*sourcev1.ForgetResponse, error) {
+		if !dryRun && len(chunks) > 1 {
+			if _, err := send(ctx, true); err != nil {
+				return nil, err
+			}
+		}
+		return send(ctx, dryRun)
+	}
 }
 
 // Retry is the admin operation that passes the records of a source's problems through its routes again.
@@ -110,7 +138,7 @@ func (r Retry) numbered(ctx context.Context, listed []*sourcev1.Problem) (found 
 		switch i := slices.IndexFunc(listed, func(p *sourcev1.Problem) bool { return p.GetNumber() == n }); {
 		case i >= 0:
 			found = append(found, listed[i])
-		case rpc.IsPreview(ctx) || len(r.Numbers) > ProblemsPerCall:
+		case rpc.IsPreview(ctx) || len(r.Numbers) > problemsPerCall:
 			return nil, fmt.Errorf("source %s has no problem %d, so nothing was retried: it may have expired or been forgotten", r.Source, n)
 		default:
 			found = append(found, &sourcev1.Problem{Number: n})
@@ -134,7 +162,7 @@ func (r Retry) check(p *sourcev1.Problem, paused bool) error {
 func (r Retry) apply(ctx context.Context, p *Plan) error {
 	all := p.Items
 	p.Items = nil
-	for items := range slices.Chunk(all, ProblemsPerCall) {
+	for items := range slices.Chunk(all, problemsPerCall) {
 		req := &sourcev1.RetryRequest{Name: r.Source, RepeatUnknown: r.RepeatUnknown}
 		for _, item := range items {
 			req.Numbers = append(req.Numbers, item.Problem.GetNumber())

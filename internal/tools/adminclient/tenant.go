@@ -77,6 +77,4 @@ func (n *nodeConn) authorize(ctx context.Context, token string) (context.Context
 }
 
 // TenantChanged reports whether a call was refused because the token has left the tenant of [Config.KeepTenant].
-func TenantChanged(err error) bool {
-	return rpc.ErrorInfo(status.Convert(err).Proto()).GetMetadata()[rpc.ExpectedTenantDetail] != ""
-}
+func TenantChanged(err error) bool { return hasDetail(err, rpc.ExpectedTenantDetail) }

@@ -45,6 +45,37 @@ func SurveyTimers(ctx context.Context, admin nodev1.AdminServiceClient, cluster 
 	return all, missed
 }
 
+// PlanTimers plans a change of the timers that a filter lists. If name is not empty, it takes only those with that name.
+// With an error, the plan has the timers that were listed before it.
+func PlanTimers(ctx context.Context, admin nodev1.AdminServiceClient, action nodev1.ChangeTimerRequest_Action, filter *nodev1.ListTimersRequest, name string) (*Plan, error) {
+	p := &Plan{}
+	return p, EachShard(ctx, admin, func(shard uint32) error {
+		filter.Shard, filter.Limit = shard, MaxListed
+		list, err := Timers(ctx, admin, filter)
+		if err != nil {
+			return err
+		}
+		for _, t := range list {
+			// A reset lists the timers with any problem, but is meant only for those that a clock has put too far ahead.
+			if name != "" && t.GetName() != name || filter.GetAllProblems() && t.GetProblem() != "ahead" {
+				continue
+			}
+			item := &Item{Name: fmt.Sprintf("timer %q of %s in tenant %s", t.GetName(), NameOf(t.GetEntity()), t.GetEntity().GetTenant()), Timer: t}
+			item.send = func(ctx context.Context, dryRun bool) (err error) {
+				if !dryRun {
+					_, err = admin.ChangeTimer(ctx, &nodev1.ChangeTimerRequest{Entity: t.GetEntity(), Name: t.GetName(), Action: action, Set: t.GetTimer().GetSet()})
+				}
+				return err
+			}
+			p.Items = append(p.Items, item)
+		}
+		if len(list) == MaxListed && filter.GetParkedOnly() {
+			return fmt.Errorf("only its first %d timers with problems were listed: run the command again", MaxListed)
+		}
+		return nil
+	})
+}
+
 // longestTimerRetry exceeds every delay after which a timer that has not fired is tried again.
 const longestTimerRetry = 6 * time.Minute
 

@@ -49,3 +49,11 @@ func TimeOf(unixNano int64) time.Time {
 	}
 	return time.Unix(0, unixNano).UTC()
 }
+
+// FormatTime formats a time in Unix nanoseconds. It returns "" for 0.
+func FormatTime(unixNano int64, layout string) string {
+	if unixNano == 0 {
+		return ""
+	}
+	return TimeOf(unixNano).Format(layout)
+}

@@ -35,16 +35,8 @@ func (c *console) kinds(who *nodev1.WhoAmIResponse) []string {
 	return slices.DeleteFunc(c.Registry.Kinds(), func(kind string) bool { return len(who.GetKinds()) > 0 && !slices.Contains(who.GetKinds(), kind) })
 }
 
-func (c *console) status(ctx context.Context) (*nodev1.StatusResponse, error) {
-	cluster, err := c.admin.Status(ctx, &nodev1.StatusRequest{})
-	if err != nil {
-		return nil, err
-	}
-	return cluster, adminclient.KnowsShards(cluster)
-}
-
 func (c *console) health(ctx context.Context) (*nodev1.StatusResponse, *writv1.Guarantee, error) {
-	cluster, err := c.status(ctx)
+	cluster, err := adminclient.ShardsStatus(ctx, c.admin)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -45,15 +45,9 @@ func (c *console) commands(ctx context.Context, q url.Values) (_ any, err error)
 	}
 	// Use absolute times in the link to the next page, because a page token is valid only for the same time
 	// range.
-	next := object{"page": req.GetPageToken(), "since": exactTime(req.GetSince()), "until": exactTime(req.GetUntil())}
+	since, until := adminclient.FormatTime(req.GetSince(), time.RFC3339Nano), adminclient.FormatTime(req.GetUntil(), time.RFC3339Nano)
+	next := object{"page": req.GetPageToken(), "since": since, "until": until}
 	return object{"found": message{all}, "notes": slices.Compact(notes), "next": next}, nil
-}
-
-func exactTime(nanos int64) string {
-	if nanos == 0 {
-		return ""
-	}
-	return time.Unix(0, nanos).UTC().Format(time.RFC3339Nano)
 }
 
 // numberOf parses the named query parameter as a whole number. It returns 0 if the parameter is absent.

@@ -22,7 +22,7 @@ func (c *console) application(ctx context.Context, q url.Values) (any, error) {
 	if err != nil || kind == "" {
 		return answer, err
 	}
-	cluster, err := c.status(ctx)
+	cluster, err := adminclient.ShardsStatus(ctx, c.admin)
 	if err != nil {
 		return nil, err
 	}

@@ -56,7 +56,7 @@ func (c *console) lanes(ctx context.Context, q url.Values) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	cluster, err := c.status(ctx)
+	cluster, err := adminclient.ShardsStatus(ctx, c.admin)
 	if err != nil {
 		return nil, err
 	}
@@ -118,7 +118,7 @@ func (c *console) lane(ctx context.Context, q url.Values) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	cluster, err := c.status(ctx)
+	cluster, err := adminclient.ShardsStatus(ctx, c.admin)
 	to := l.Info.GetDestination()
 	pauses := slices.DeleteFunc(adminclient.Pauses(cluster.GetMeta()), func(c adminclient.Warning) bool {
 		p := c.Paused

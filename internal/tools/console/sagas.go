@@ -17,7 +17,7 @@ const sagasShown = 100
 
 // sagas counts and lists the sagas that match a filter. Without a state or an entity, those are the open ones.
 func (c *console) sagas(ctx context.Context, q url.Values) (any, error) {
-	cluster, err := c.status(ctx)
+	cluster, err := adminclient.ShardsStatus(ctx, c.admin)
 	if err != nil {
 		return nil, err
 	}

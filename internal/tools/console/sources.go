@@ -128,7 +128,8 @@ func (c *console) planResume(ctx context.Context, q url.Values) (*preview, error
 	if err != nil || len(list) != 1 || !list[0].GetDefinition().GetPaused() {
 		return p, err
 	}
-	p.Notes, p.Choices = list[0].GetProblems(), []choice{{Plan: adminclient.PlanResume(c.admin, class, name)}}
+	plan := adminclient.PlanDefinitions(c.admin, &nodev1.ChangeDefinitionsRequest{Class: class, Resume: []string{name}})
+	p.Notes, p.Choices = list[0].GetProblems(), []choice{{Plan: plan}}
 	if q.Has("sink") {
 		backlog, err := adminclient.BacklogOf(ctx, c.admin, name)
 		p.Notes = append(p.Notes, fmt.Sprintf("Waiting for %s: %v.", list[0].GetTarget(), backlog))

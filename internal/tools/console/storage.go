@@ -5,13 +5,14 @@ import (
 	"net/url"
 	"time"
 
+	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 // storage returns each node's disk use, the time of the latest backup, and the time up to which the log has
 // been archived.
 func (c *console) storage(ctx context.Context, _ url.Values) (any, error) {
-	cluster, err := c.status(ctx)
+	cluster, err := adminclient.ShardsStatus(ctx, c.admin)
 	if err != nil {
 		return nil, err
 	}

@@ -16,7 +16,7 @@ const timersShown = 200
 
 // timers lists the parked timers, followed by the other timers in the order in which they are due.
 func (c *console) timers(ctx context.Context, q url.Values) (any, error) {
-	cluster, err := c.status(ctx)
+	cluster, err := adminclient.ShardsStatus(ctx, c.admin)
 	if err != nil {
 		return nil, err
 	}
