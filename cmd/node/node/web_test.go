@@ -190,6 +190,9 @@ func TestWebPorts(t *testing.T) {
 		"tokens": {func(cfg *node.Config) { cfg.Tokens, cfg.GossipKey = tokens, strings.Repeat("A", 32) }, []webCall{
 			{webDeposit, webKey + "1", fiveEuros, 401, "Www-Authenticate:[Bearer]"},
 			{"GET /v1/openapi.json", "Authorization: Bearer c", "", 401, ""},
+			{"GET /v1/:routes", "", "", 401, ""},
+			{"POST /v1/:routes", "Authorization: Bearer b", "", 405, ""},
+			{"GET /v1/:routes", "Authorization: Bearer b", "", 200, `],"node":"n1","tenant":"second"}`},
 			{webDeposit, webKey + "1\nAuthorization: Bearer a\nHost: any.example", fiveEuros, 200, ""},
 			{"GET /v1/account/alice", "Authorization: Bearer a", "", 200, `"amount_minor":"500"`},
 			{"GET /v1/account/alice", "Authorization: Bearer b", "", 200, `"amount_minor":"0"`},

@@ -30,9 +30,12 @@ func (c clientStream) routesStale() <-chan struct{} {
 	return nil
 }
 
-func (c clientStream) routes() *writv1.Routes {
-	if router, ok := c.service.forwarder.(*route.Router); ok {
-		return router.Routes(c.tenant)
+func (c clientStream) routes() *writv1.Routes { return c.service.Routes(c.tenant) }
+
+// Routes returns the leader of each hash range for a client of the tenant, or nil if the service has no router.
+func (s *EntityService) Routes(tenant string) *writv1.Routes {
+	if router, ok := s.forwarder.(*route.Router); ok {
+		return router.Routes(tenant)
 	}
 	return nil
 }

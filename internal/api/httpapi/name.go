@@ -17,6 +17,9 @@ func CallName(r *http.Request) string {
 		if rest == "openapi.json" {
 			return "openapi"
 		}
+		if rest == leadersPath {
+			return "routes"
+		}
 		if rest == batchPath {
 			return "batch"
 		}

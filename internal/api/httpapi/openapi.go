@@ -15,7 +15,8 @@ import (
 
 // describe builds the OpenAPI description of the node's kinds.
 func (a *API) describe() object {
-	paths, all := object{"/v1/" + batchPath: object{"post": batchOperation()}}, schemas{byName: map[string]object{}, first: map[string]protoreflect.MessageDescriptor{}}
+	paths := object{"/v1/" + batchPath: object{"post": batchOperation()}, "/v1/" + leadersPath: object{"get": leadersOperation()}}
+	all := schemas{byName: map[string]object{}, first: map[string]protoreflect.MessageDescriptor{}}
 	all.byName["Problem"] = outcomeSchema(object{
 		"title": typed("string"), "status": typed("integer"),
 	})

@@ -111,6 +111,9 @@ func (a *API) client(w http.ResponseWriter, r *http.Request, path string) error 
 		write(w, http.StatusOK, a.describe())
 		return nil
 	}
+	if path == leadersPath {
+		return a.leaders(w, r, id.Tenant)
+	}
 	if path == batchPath {
 		return a.batch(w, r.WithContext(ctx), id.Tenant)
 	}
