@@ -11,12 +11,13 @@ from uuid import UUID
 
 from . import _dial as dial
 from . import _requests as requests
-from ._batch import Batches, Items
+from ._batch import Batch, Batches, Items
 from ._context import Journal
 from ._json import decode
 from ._kind import Command, Kind, Query
 from ._results import Changes, Entity, JournalEntry, JournalPage, KeyOutcome, Outcome, Reply, Selection
 from ._retry import MAX_SILENCE, Call, Cluster, Request, Response, TransportError
+from ._sockets import refresh_routes
 from ._streams import Connection, Pools, within
 from ._tls import TlsFiles
 from ._token import TokenSource
@@ -97,9 +98,11 @@ class AsyncClient:
     ) -> builtins.list[T]:
         """Sends many commands of one type in few requests. See Client.call_many."""
         batches = Batches(self._cluster, command, items, self._timeout if timeout is None else timeout)
-        for batch in batches:
-            with batch:
-                await self._complete(batch)
+        for part in batches:
+            async with asyncio.TaskGroup() as others:
+                for batch in part[1:]:
+                    others.create_task(self._finish(batch))
+                await self._finish(part[0])
         return batches.replies()
 
     async def ask[S, C, T](self, query: Query[S, C, T], id: str, message: C, *, stale: bool = False) -> T:
@@ -247,6 +250,10 @@ class AsyncClient:
         call = Call(self._cluster, request, self._timeout if timeout is None else timeout)
         return call.decode(convert, await self._complete(call))
 
+    async def _finish(self, batch: Batch) -> None:
+        with batch:
+            await self._complete(batch)
+
     async def _complete[T](self, call: Call[T]) -> T:
         openings: dial.Openings[Connection] = dial.Openings()
         with closing(openings):
@@ -262,6 +269,7 @@ class AsyncClient:
                 await _sleep(call.refused(response))
 
     async def _attempt[T](self, call: Call[T], openings: dial.Openings[Connection]) -> Response:
+        refresh_routes(self._cluster)
         node, limit = call.begin()
         pool, connection = await self._pools.of_running_loop(), None
         try:
@@ -277,6 +285,8 @@ class AsyncClient:
                 dial.suspect(connection.peer)
                 pool.discard(connection.node)
             raise
+        finally:
+            call.end()
         pool.put(connection)
         return response
 
@@ -286,7 +296,7 @@ async def _next_event(connection: Connection, watch: requests.Watch) -> Changes 
 
 
 async def _read_event(connection: Connection, watch: requests.Watch) -> Changes | Response:
-    if connection.status != 200:
+    if connection.parser.status != 200:
         return await connection.read()
     while True:
         if event := watch.on_line(await connection.readline()):

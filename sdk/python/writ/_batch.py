@@ -132,7 +132,7 @@ class Batches[S, C, T]:
     """The batches of one call_many. It encodes all commands first, so that bad input raises before any is sent."""
 
     def __init__(self, cluster: Cluster, command: Command[S, C, T], items: Items[C], timeout: float) -> None:
-        self._cluster, self._reply, self._timeout = cluster, command.reply, timeout
+        self._cluster, self._kind, self._reply, self._timeout = cluster, command.kind.name, command.reply, timeout
         self._commands: list[_Command] = []
         for i, item in enumerate(items_of(items)):
             try:
@@ -141,19 +141,29 @@ class Batches[S, C, T]:
                 error.add_note(f"This is item {i} of call_many. No command has been sent.")
                 raise
 
-    def __iter__(self) -> Iterator[Batch]:
-        """Yields each batch after the previous one has ended. It stops if a whole batch has got no outcome."""
+    def __iter__(self) -> Iterator[list[Batch]]:
+        """Yields each part of the input after the previous one has ended. It stops if a whole part has got no outcome.
+
+        A part has a batch for each leader. Those must run at the same time, because one command may wait for another.
+        """
         start = 0
         while start < len(self._commands):
-            commands = _fitting(self._commands[start : start + _MAX_COMMANDS], _MAX_BYTES)
-            start += len(commands)
-            batch = Batch(self._cluster, commands, lambda body: decode(self._reply, body.get("reply")), self._timeout)
-            yield batch
-            if error := batch.breakdown:
+            by_leader: dict[int | None, list[_Command]] = {}
+            for command in _fitting(self._commands[start : start + _MAX_COMMANDS], _MAX_BYTES):
+                by_leader.setdefault(self._cluster.routes.leader(self._kind, command.id), []).append(command)
+                start += 1
+            part = [
+                Batch(self._cluster, self._kind, each, self._reply_of, self._timeout) for each in by_leader.values()
+            ]
+            yield part
+            if (error := part[0].breakdown) and all(batch.breakdown for batch in part):
                 detail = f"the command was not sent, because the commands before it have failed: {error.detail}"
                 for command in self._commands[start:]:
                     command.give_up((error.reason, detail, error.metadata))
                 return
+
+    def _reply_of(self, body: Body) -> T:
+        return decode(self._reply, body.get("reply"))
 
     def replies(self) -> list[T]:
         return replies_of([cast(T | WritError, command.result) for command in self._commands])
@@ -176,9 +186,9 @@ class Batch(Call[None]):
     """
 
     def __init__(
-        self, cluster: Cluster, commands: list[_Command], reply_of: Callable[[Body], object], timeout: float
+        self, cluster: Cluster, kind: str, commands: list[_Command], reply_of: Callable[[Body], object], timeout: float
     ) -> None:
-        super().__init__(cluster, _REQUEST, timeout)
+        super().__init__(cluster, dataclasses.replace(_REQUEST, entity=(kind, commands[0].id)), timeout)
         now = cluster.issued_at(None)
         with_time = f',"issued_at":"{format_time(now)}"}}\n'.encode()
         for command in commands:
@@ -208,6 +218,10 @@ class Batch(Call[None]):
         self.breakdown = error if self._pending and not self._outcomes else None
         return True
 
+    def abandon(self) -> None:
+        """Prevents further retries. Any thread may call it."""
+        self._deadline = 0
+
     def begin(self) -> tuple[Node, float]:
         self._sent, self._unread = {}, None
         if not self._looks_up:
@@ -230,6 +244,7 @@ class Batch(Call[None]):
     def feed(self, piece: bytes) -> None:
         """Takes the next part of a response, whose lines count even if the rest is lost."""
         assert self._unread is not None
+        self.end()  # the node is not silent
         self._unread += piece
         if b"\n" in piece:
             *lines, self._unread = self._unread.split(b"\n")

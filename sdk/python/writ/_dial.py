@@ -63,7 +63,7 @@ _lookups: dict[tuple[str, int], _Lookup] = {}  # the latest of each node
 _suspects: dict[Peer, float] = {}  # with the time from which each is suspect
 
 
-def _in_thread[T](work: Callable[[], T]) -> Future[T]:
+def in_thread[T](work: Callable[[], T]) -> Future[T]:
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()
 
@@ -108,7 +108,7 @@ def _begin_lookup(host: str, port: int) -> _Lookup:
 
     if len(_lookups) >= _MAX_REMEMBERED:
         _lookups.clear()
-    lookup = _lookups[host, port] = _Lookup(time.monotonic(), previous, _in_thread(look_up))
+    lookup = _lookups[host, port] = _Lookup(time.monotonic(), previous, in_thread(look_up))
     return lookup
 
 
@@ -260,6 +260,24 @@ def is_ready(sock: socket.socket, seconds: float, writing: bool = False) -> bool
     return bool(poll.poll(seconds * 1000))
 
 
+def await_node(sock: socket.socket, seconds: float, writing: bool = False) -> None:
+    """Is like is_ready, but raises TimeoutError."""
+    if not is_ready(sock, seconds, writing):
+        raise TimeoutError("the node is silent")
+
+
+def send_all(sock: socket.socket, data: bytes, seconds: float) -> None:
+    """Writes to a non-blocking socket. seconds limits each wait."""
+    rest = memoryview(data)
+    while rest:
+        try:
+            sent = sock.send(rest)
+        except (BlockingIOError, ssl.SSLWantWriteError, ssl.SSLWantReadError) as error:
+            await_node(sock, seconds, writing=not isinstance(error, ssl.SSLWantReadError))
+        else:
+            rest = rest[sent:]
+
+
 def clear_tls_errors() -> None:
     """Empties this thread's queue of OpenSSL's errors, which a handshake in the thread would do.
 
@@ -285,7 +303,7 @@ class Openings[C: Closable]:
 
     def open(self, connect: Callable[[], C], timeout: float) -> C:
         """Calls connect in a thread. Returns its connection, or an earlier one that is ready first."""
-        newest, deadline = _in_thread(connect), time.monotonic() + timeout
+        newest, deadline = in_thread(connect), time.monotonic() + timeout
         self._threads.add(newest)
         clear_tls_errors()
         while done := futures.wait(self._threads, deadline - time.monotonic(), futures.FIRST_COMPLETED).done:

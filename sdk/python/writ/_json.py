@@ -26,7 +26,7 @@ if not typing.TYPE_CHECKING:  # the name in quotes could not be resolved in the 
 
 def encode(message: object) -> bytes:
     """Encodes a mapping or a dataclass. None stands for a message without fields."""
-    return json.dumps({} if message is None else message, default=_plain, allow_nan=False).encode()
+    return b"{}" if message is None else json.dumps(message, default=_plain, allow_nan=False).encode()
 
 
 def _plain(value: object) -> object:

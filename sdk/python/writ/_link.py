@@ -121,22 +121,11 @@ class _TlsStream(io.RawIOBase):
         while True:
             with self._lock, suppress(ssl.SSLWantReadError):
                 return self._tls.recv_into(buffer)
-            self._await(writing=False)
+            dial.await_node(self._tls, _MAX_SILENCE)
 
     def sendall(self, data: bytes) -> None:
         """The caller holds the lock."""
-        rest = memoryview(data)
-        while rest:
-            try:
-                sent = self._tls.send(rest)
-            except (ssl.SSLWantWriteError, ssl.SSLWantReadError) as error:
-                self._await(writing=isinstance(error, ssl.SSLWantWriteError))
-            else:
-                rest = rest[sent:]
-
-    def _await(self, writing: bool) -> None:
-        if not dial.is_ready(self._tls, _MAX_SILENCE, writing):
-            raise TimeoutError("the node is silent")
+        dial.send_all(self._tls, data, _MAX_SILENCE)
 
 
 class _Connection(NamedTuple):

@@ -1,12 +1,12 @@
 """Builds the requests of the HTTP API, and parses their responses."""
 
-import dataclasses
 import json
+import re
 import uuid
 from collections.abc import Iterator
 from datetime import datetime
 from typing import Literal, cast
-from urllib.parse import quote, urlencode
+from urllib.parse import quote, quote_plus
 
 from ._classes import is_record
 from ._codec import FieldError, marshal
@@ -14,18 +14,30 @@ from ._json import Json, decode, encode, format_time
 from ._results import Changes, Entity, JournalEntry, JournalPage, KeyOutcome, Outcome, Reply, Selection
 from ._retry import Body, Call, Cluster, Request, Response, integer, parse_object, printable, stored_error
 
+# These match what needs no escapes, because quote and urlencode are slow. A segment of only dots does need them.
+_is_plain_segment = re.compile(r"(?!\.+$)[\w.~-]+", re.ASCII).fullmatch
+_is_plain_value = re.compile(r"[\w.~:-]*", re.ASCII).fullmatch
+
 
 def check_names(*segments: str) -> None:
-    if not all(isinstance(s, str) and s for s in segments):
-        raise ValueError(f"the kind, id and message name must be strings that are not empty: got {segments}")
+    for segment in segments:
+        if not (isinstance(segment, str) and segment):
+            raise ValueError(f"the kind, id and message name must be strings that are not empty: got {segments}")
+
+
+def _escape(segment: str) -> str:
+    # Dots are escaped too, so that the ids "." and ".." are not taken for directories.
+    return quote(segment, safe="") if segment.strip(".") else segment.replace(".", "%2E")
 
 
 def _path(*segments: str, suffix: str = "", **parameters: str | int | None) -> str:
     check_names(*segments)
-    given = {k: "true" if v is True else v for k, v in parameters.items() if v is not None and v is not False}
-    # Dots are escaped too, so that the ids "." and ".." are not taken for directories.
-    escaped = (quote(s, safe="") if s.strip(".") else s.replace(".", "%2E") for s in segments)
-    return "/v1/" + "/".join(escaped) + suffix + ("?" + urlencode(given) if given else "")
+    path, separator = "/v1/" + "/".join([s if _is_plain_segment(s) else _escape(s) for s in segments]) + suffix, "?"
+    for name, value in parameters.items():
+        if value is not None and value is not False:
+            text = "true" if value is True else str(value)
+            path, separator = f"{path}{separator}{name}={text if _is_plain_value(text) else quote_plus(text)}", "&"
+    return path
 
 
 def _checked_key(key: str) -> str:
@@ -50,12 +62,13 @@ def name_of(cls: type) -> str:
 
 
 def typed[T](request: Request[T], message: object = None) -> Request[T]:
-    """Makes a request carry protobuf, which matches fields by their numbers as workers do."""
-    body = None if message is None else protobuf_of(message)
-    if message is not None and body is None:
-        return dataclasses.replace(request, body=encode(message))
-    path = request.path + ("&" if "?" in request.path else "?") + "encoding=protobuf"
-    return dataclasses.replace(request, path=path, body=body)
+    """Changes a request so that it carries protobuf, which matches fields by their numbers as workers do."""
+    request.body = None if message is None else protobuf_of(message)
+    if message is not None and request.body is None:
+        request.body = encode(message)
+    else:
+        request.path += "&encoding=protobuf" if "?" in request.path else "?encoding=protobuf"
+    return request
 
 
 def protobuf_of(message: object) -> bytes | None:
@@ -104,6 +117,7 @@ def submit(
         used,
         issued_at,
         (f"{kind}/{id}", used),
+        (kind, id),
     )
 
 
@@ -120,7 +134,8 @@ def ask(
         return KeyOutcome(state, "no" if body["executed"] == "no" else "unknown", None, error)
 
     path = _path(kind, id, command, what, issued_at=format_time(issued_at) if issued_at else None)
-    return Request("GET" if what == "outcome" else "POST", path, parse, _key_header(key), subject=(f"{kind}/{id}", key))
+    method = "GET" if what == "outcome" else "POST"
+    return Request(method, path, parse, _key_header(key), subject=(f"{kind}/{id}", key), entity=(kind, id))
 
 
 def _reply(body: Body, name: str) -> Reply:
@@ -130,13 +145,17 @@ def _reply(body: Body, name: str) -> Reply:
 
 def read(kind: str, id: str, min_version: int | None, stale: bool) -> Request[Reply]:
     path = _path(kind, id, min_version=min_version, stale=stale)
-    return Request("GET", path, lambda b, _: _reply(b, "state"), subject=(f"{kind}/{id}", ""))
+    subject, waits = (f"{kind}/{id}", ""), bool(min_version)
+    return Request("GET", path, lambda b, _: _reply(b, "state"), subject=subject, entity=(kind, id), waits=waits)
 
 
 def query(kind: str, id: str, query: object, fields: object, min_version: int | None, stale: bool) -> Request[Reply]:
     name, body = _message(query, fields)
     path = _path(kind, id, name, "query", min_version=min_version, stale=stale)
-    return Request("POST", path, lambda b, _: _reply(b, "reply"), body=body, subject=(f"{kind}/{id}", ""))
+    subject, waits = (f"{kind}/{id}", ""), bool(min_version)
+    return Request(
+        "POST", path, lambda b, _: _reply(b, "reply"), {}, body, subject=subject, entity=(kind, id), waits=waits
+    )
 
 
 def _selection(s: Selection) -> dict[str, str | int | None]:

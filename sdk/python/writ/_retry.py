@@ -16,6 +16,7 @@ from urllib.parse import quote, unquote, urlsplit
 from ._budget import RetryBudget
 from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritError
 from ._json import Json
+from ._routes import Routes
 from ._tls import TlsFiles
 from ._token import TokenSource, authorization
 from ._tracing import current_traceparent
@@ -81,6 +82,8 @@ class Cluster:
             tls = TlsFiles()
         self.nodes = [_parse_node(url, tls) for url in urls]
         self.preferred = random.randrange(len(self.nodes))
+        """The node that has answered last. It gets the calls whose leader is not known."""
+        self.routes = Routes(len(self.nodes))
         self.budget, self.outcome_budget = RetryBudget(), RetryBudget()
         self.headers = {"Content-Type": "application/json"}
         self.tokens = tokens or TokenSource(None, None)
@@ -135,7 +138,7 @@ def printable(what: str, text: str, ascii_only: bool = True) -> str:
     return text
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Request[T]:
     method: str
     path: str
@@ -148,6 +151,10 @@ class Request[T]:
     issued_at: datetime | None = None
     subject: tuple[str, str] = ("", "")
     """What the response must repeat: the entity as kind/id, and the key."""
+    entity: tuple[str, str] | None = None
+    """The kind and the id whose leader should get the request."""
+    waits: bool = False
+    """Whether it waits for a version, so that a late answer says nothing about the node."""
 
 
 _TENANT_LOOKUP = Request("GET", "/v1/", lambda *_: None)
@@ -197,7 +204,7 @@ def _refuses_token(status: int, body: Body | None) -> bool:
     return status == 401 or body is not None and body.get("reason") == "UNAUTHENTICATED" and not body.get("rejected")
 
 
-def _may_pass(status: int) -> bool:
+def may_pass(status: int) -> bool:
     """Reports whether a proxy's status stands for a temporary problem."""
     return status >= 500 or status in (408, 429)
 
@@ -238,7 +245,9 @@ class Call[T]:
         self._renewed = False  # set if that replaces one for which the previous attempt was refused
         self._cluster = cluster
         self._simulated = cluster.virtual_time() is not None
-        self._index = cluster.preferred
+        leader = cluster.routes.leader(*request.entity) if request.entity else None
+        self._index = cluster.routes.pick(cluster.preferred if leader is None else leader)
+        self._awaited: int | None = None  # the node whose silence the current attempt measures
         self._deadline = time.monotonic() + timeout
         self._attempts = 0
         self._attempt_limit = MIN_ATTEMPT
@@ -281,7 +290,15 @@ class Call[T]:
         """Returns the node and the time limit of the next attempt."""
         self._attempts += 1
         self._attempt_began = time.monotonic()
+        if self.request.entity and not self.request.waits:
+            self._awaited = self._index
+            self._cluster.routes.begin_wait(self._index, self._attempt_began)
         return self._cluster.nodes[self._index], self.limit()
+
+    def end(self) -> None:
+        """Is called when an attempt has ended, in whichever way."""
+        if self._awaited is not None:
+            self._cluster.routes.end_wait(self._awaited)
 
     def limit(self) -> float:
         """Returns for how long the current attempt may wait for the node."""
@@ -311,11 +328,13 @@ class Call[T]:
 
     def unanswered(self) -> None:
         """Makes later calls begin at another node."""
+        self._cluster.routes.failed(self._index)
         if self._cluster.preferred == self._index:
             self._cluster.preferred = (self._index + 1) % len(self._cluster.nodes)
 
     def result(self, response: Response) -> tuple[T] | None:
         """Returns the result in a tuple, or None if the response is not a success from Writ."""
+        self._cluster.routes.answered(self._index)
         if response.tenant and "Writ-Tenant" not in self._shared_headers:
             self._cluster.own_tenant = response.tenant
         body = parse_object(response.body) if response.status == 200 and not self._looks_up else None
@@ -333,7 +352,7 @@ class Call[T]:
         self._answered()
 
     def refused(self, response: Response) -> Iterator[float]:
-        if self._looks_up and (response.tenant or not _may_pass(response.status) and response.status != 401):
+        if self._looks_up and (response.tenant or not may_pass(response.status) and response.status != 401):
             # A proxy may not pass the lookup on. The answer to the command then names the tenant.
             self._cluster.own_tenant = self._cluster.own_tenant or ""
             self._renewed = False
@@ -357,7 +376,7 @@ class Call[T]:
             self._doubt(True)
             self.unanswered()
             detail = f"{self._cluster.nodes[self._index].url} answered with status {response.status}, but not as Writ"
-            return self._retry(("", detail, {}), _may_pass(response.status))
+            return self._retry(("", detail, {}), may_pass(response.status))
         if body.get("rejected"):
             self._answered()
             raise self._describe(stored_error(body))
@@ -395,20 +414,28 @@ class Call[T]:
         else:
             self._failing_since = self._failing_since or now
             self._needs_token |= problem[0] == "OVERLOADED" or now - self._failing_since > FAILOVER_PERIOD
-        if not same_node:
-            self._index = (self._index + 1) % len(self._cluster.nodes)
+            if problem[0] != "OVERLOADED":
+                self._cluster.routes.forget()
         wait += random.uniform(0, self._pause)
         while helps and not self._simulated and time.monotonic() + wait + LAST_ATTEMPT < self._deadline:
             self._pause = min(2 * self._pause, MAX_PAUSE)
             log.debug("writ: retrying %s in %.2f s: %s %s", self.request.path, wait, *problem[:2])
             yield wait
             if not self._needs_token or self._budget().take():
+                self._index = self._index if same_node else self._next_node(problem)
                 return
             wait = random.uniform(0, self._pause)
         if self.request.key is None:
             raise self._describe(WritError(*problem))
         # A later refusal says nothing about an attempt whose answer was lost.
         raise self._describe((OutcomeUnknownError if self._in_doubt else NotExecutedError)(*problem))
+
+    def _next_node(self, problem: Problem) -> int:
+        routes, entity = self._cluster.routes, self.request.entity
+        # Another node would only forward such a call, and does not know of its earlier attempts.
+        stays = problem[0] == "OVERLOADED" or "pending_until" in problem[2]
+        leader = routes.leader(*entity) if entity and stays else None
+        return routes.pick(self._index + 1, leaving=self._index) if leader is None else routes.pick(leader)
 
     def _budget(self) -> RetryBudget:
         """A command that may need only its outcome does not compete with a crowd of refused calls for tokens."""

@@ -1,4 +1,4 @@
-"""The part of HTTP/1.1 that AsyncClient needs. The standard library has no client for asyncio."""
+"""The connections of AsyncClient."""
 
 import asyncio
 import os
@@ -6,17 +6,16 @@ from collections.abc import AsyncGenerator, Awaitable
 
 from . import _dial as dial
 from ._batch import Batch
+from ._http import PIECE_BYTES, Parser, encode_request
 from ._retry import MAX_IDLE, Call, Node, Response, TransportError
 from ._tls import context_of
-
-_PIECE_BYTES = 1 << 16
 
 
 async def within[T](timeout: float, operation: Awaitable[T], sent: bool = True) -> T:
     """Awaits I/O, and turns its failures and malformed responses into a TransportError."""
     try:
         return await asyncio.wait_for(operation, timeout)
-    except (TimeoutError, OSError, EOFError, ValueError, asyncio.LimitOverrunError) as error:
+    except (TimeoutError, OSError, EOFError, ValueError) as error:
         raise TransportError(error, sent) from error
 
 
@@ -25,13 +24,9 @@ class Connection:
 
     def __init__(self, node: Node, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.node = node
-        self.status = 0
+        self.parser = Parser()
         self.peer: dial.Peer = writer.get_extra_info("peername")
         self._reader, self._writer = reader, writer
-        self._headers: dict[str, str] = {}
-        self._left: int | None = 0  # bytes of the body or chunk; None if the body ends with the connection
-        self._chunked = False  # more chunks follow
-        self._buffer = bytearray()
 
     @classmethod
     async def open[T](cls, openings: dial.Openings[Connection], call: Call[T], node: Node, wait: float) -> Connection:
@@ -58,16 +53,19 @@ class Connection:
 
     def reusable(self) -> bool:
         closed = self._reader.at_eof() or self._writer.is_closing()
-        return not closed and self._left == 0 and self._headers.get("connection", "").lower() != "close"
+        return not closed and self.parser.leaves_connection_usable
 
     async def exchange[T](self, call: Call[T], timeout: float) -> Response:
         """Sends a request and reads its response. A batch may take longer than the timeout, while lines arrive."""
         if not isinstance(call, Batch):
             return await within(timeout, self._exchange(call))
         await within(timeout, self.send(call))
-        if call.has_lines(self.status, self._headers.get("content-type")):
-            while piece := await within(call.limit(), self._piece()):
-                call.feed(piece)
+        parser = self.parser
+        if call.has_lines(parser.status, parser.headers.get("content-type")):
+            call.feed(parser.take_body())
+            while not parser.is_complete:
+                await within(call.limit(), self._receive())
+                call.feed(parser.take_body())
         return await within(call.limit(), self.read())
 
     async def _exchange[T](self, call: Call[T]) -> Response:
@@ -76,57 +74,26 @@ class Connection:
 
     async def send[T](self, call: Call[T]) -> None:
         """Sends a request, and reads the status and the headers of its response."""
-        request, node = call.outgoing, self.node
-        body = request.body or b""
-        host = f"[{node.host}]" if ":" in node.host else node.host
-        headers = {**call.headers, "Host": f"{host}:{node.port}", "Content-Length": str(len(body))}
-        lines = [f"{request.method} {node.prefix}{request.path} HTTP/1.1", *(f"{k}: {v}" for k, v in headers.items())]
-        self._writer.write("\r\n".join(lines).encode() + b"\r\n\r\n" + body)
+        self.parser = Parser()
+        self._writer.write(encode_request(self.node, call.outgoing, call.headers))
         await self._writer.drain()
-
-        status, *fields = (await self._reader.readuntil(b"\r\n\r\n")).decode("latin-1").strip().split("\r\n")
-        self.status = int(status.partition(" ")[2][:3])
-        self._headers = {k.lower(): v.strip() for k, _, v in (f.partition(":") for f in fields)}
-        self._chunked = self._headers.get("transfer-encoding", "").lower() == "chunked"
-        length = self._headers.get("content-length")
-        self._left = 0 if self._chunked else None if length is None else int(length)
+        while not self.parser.status:
+            await self._receive()
 
     async def read(self) -> Response:
         """Reads the whole body."""
-        pieces = []
-        while piece := await self._piece():
-            pieces.append(piece)
-        header = self._headers.get
-        subject = header("writ-entity"), header("writ-key"), header("writ-tenant")
-        return Response(self.status, header("retry-after"), b"".join(pieces), *subject)
+        while not self.parser.is_complete:
+            await self._receive()
+        return self.parser.response()
 
     async def readline(self) -> bytes:
         """Reads the next line of the body, and raises EOFError after the last one."""
-        searched = 0
-        while (end := self._buffer.find(b"\n", searched) + 1) == 0:
-            searched = len(self._buffer)
-            piece = await self._piece()
-            if not piece:
-                raise EOFError("the stream has ended")
-            self._buffer += piece
-        line = bytes(self._buffer[:end])
-        del self._buffer[:end]
+        while not (line := self.parser.take_line()):
+            await self._receive()
         return line
 
-    async def _piece(self) -> bytes:
-        if self._left is None:
-            return await self._reader.read(_PIECE_BYTES)
-        if self._left == 0 and self._chunked:
-            self._left = int((await self._reader.readline()).partition(b";")[0], 16)
-            if self._left == 0:
-                self._chunked = False
-                while (await self._reader.readline()).strip():  # trailers
-                    pass
-        piece = await self._reader.readexactly(min(self._left, _PIECE_BYTES))
-        self._left -= len(piece)
-        if self._left == 0 and self._chunked:
-            await self._reader.readexactly(len(b"\r\n"))
-        return piece
+    async def _receive(self) -> None:
+        self.parser.feed(await self._reader.read(PIECE_BYTES))
 
 
 class Pool:

@@ -1,15 +1,13 @@
 """The blocking client."""
 
 import builtins
-import http.client
+import functools
 import os
 import ssl
-import threading
 import time
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import closing
 from datetime import datetime
-from typing import NamedTuple
 from uuid import UUID
 
 from . import _dial as dial
@@ -19,11 +17,10 @@ from ._context import Journal
 from ._json import decode
 from ._kind import Command, Kind, Query
 from ._results import Changes, Entity, JournalEntry, JournalPage, KeyOutcome, Outcome, Reply, Selection
-from ._retry import MAX_IDLE, MAX_SILENCE, Call, Cluster, Node, Request, Response, TransportError
-from ._tls import TlsFiles, context_of
+from ._retry import MAX_SILENCE, Call, Cluster, Request, Response, TransportError
+from ._sockets import Connection, Pool, refresh_routes
+from ._tls import TlsFiles
 from ._token import TokenSource
-
-_IO_ERRORS = (OSError, http.client.HTTPException)
 
 
 class Client:
@@ -58,7 +55,7 @@ class Client:
         self._cluster = Cluster(nodes, TokenSource(token, token_file), tenant, tls, traceparent, insecure)
         self._cluster.check_privacy(*self._cluster.nodes)
         self._timeout = timeout
-        self._pool = _Pool()
+        self._pool = Pool()
 
     def __enter__(self) -> Client:
         return self
@@ -126,9 +123,16 @@ class Client:
         no outcome, the rest is not sent.
         """
         batches = Batches(self._cluster, command, items, self._timeout if timeout is None else timeout)
-        for batch in batches:
-            with batch:
-                self._complete(batch)
+        for part in batches:
+            try:
+                others = [dial.in_thread(functools.partial(self._finish, batch)) for batch in part[1:]]
+                self._finish(part[0])
+                for other in others:
+                    other.result()
+            except BaseException:  # such as KeyboardInterrupt, after which the threads must not go on retrying
+                for batch in part:
+                    batch.abandon()
+                raise
         return batches.replies()
 
     def ask[S, C, T](self, query: Query[S, C, T], id: str, message: C, *, stale: bool = False) -> T:
@@ -246,13 +250,13 @@ class Client:
         With existing, it starts with all entities. An idle stream yields empty batches.
         """
         watch = requests.Watch(self._cluster, kind, id, cursor, existing, self._timeout)
-        openings: dial.Openings[_Connection] = dial.Openings()
+        openings: dial.Openings[Connection] = dial.Openings()
         with closing(openings):
             while True:
                 _sleep(watch.authorize())
                 try:
-                    with closing(_open(openings, watch.call, *watch.call.begin())) as connection:
-                        end = yield from _follow(_send(connection, watch.call, MAX_SILENCE), watch)
+                    with closing(Connection.open(openings, watch.call, *watch.call.begin())) as connection:
+                        end = yield from _follow(connection, watch)
                     pauses = watch.call.refused(end) if end else iter(())
                 except TransportError as error:
                     pauses = watch.call.failed(error)
@@ -265,8 +269,12 @@ class Client:
         call = Call(self._cluster, request, self._timeout if timeout is None else timeout)
         return call.decode(convert, self._complete(call))
 
+    def _finish(self, batch: Batch) -> None:
+        with batch:
+            self._complete(batch)
+
     def _complete[T](self, call: Call[T]) -> T:
-        openings: dial.Openings[_Connection] = dial.Openings()
+        openings: dial.Openings[Connection] = dial.Openings()
         with closing(openings):
             while True:
                 _sleep(call.authorize())
@@ -279,166 +287,40 @@ class Client:
                     return result[0]
                 _sleep(call.refused(response))
 
-    def _attempt[T](self, call: Call[T], openings: dial.Openings[_Connection]) -> Response:
+    def _attempt[T](self, call: Call[T], openings: dial.Openings[Connection]) -> Response:
+        refresh_routes(self._cluster)
         node, limit = call.begin()
-        idle = None if call.needs_new_connection else self._pool.take(node)
-        connection = idle or _open(openings, call, node, limit)
+        connection = None
         try:
-            response = _exchange(connection, call, limit)
+            idle = None if call.needs_new_connection else self._pool.take(node)
+            connection = idle or Connection.open(openings, call, node, limit)
+            response = connection.exchange(call, limit)
             call.check_subject(response)
         except BaseException as error:
-            connection.close()
-            if isinstance(error, TransportError):
+            if connection:
+                connection.close()
+            if connection and isinstance(error, TransportError):
                 self._pool.discard(connection.node)
             raise
+        finally:
+            call.end()
         self._pool.put(connection)
         return response
 
 
-class _Connection(NamedTuple):
-    node: Node
-    peer: dial.Peer
-    http: http.client.HTTPConnection
-
-    def close(self) -> None:
-        self.http.close()
-
-
-class _Pool:
-    """Keeps idle connections for reuse."""
-
-    def __init__(self) -> None:
-        self._lock = threading.Lock()
-        self._idle: dict[Node, list[_Connection]] = {}
-        self._pid = os.getpid()
-
-    def _leave_parent(self) -> None:
-        """Drops the connections that a fork has inherited. Both processes would read each other's responses."""
-        if self._pid != os.getpid():
-            inherited, self._lock = self._idle, threading.Lock()  # another thread may have held the lock
-            self._idle, self._pid = {}, os.getpid()
-            _close_all(inherited)
-
-    def take(self, node: Node) -> _Connection | None:
-        self._leave_parent()
-        with self._lock:
-            while idle := self._idle.get(node):
-                connection = idle.pop()
-                if _is_open(connection.http):
-                    return connection
-                connection.close()
-        return None
-
-    def put(self, connection: _Connection) -> None:
-        with self._lock:
-            idle = self._idle.setdefault(connection.node, [])
-            if connection.http.sock is not None and len(idle) < MAX_IDLE:
-                idle.append(connection)
-                return
-        connection.close()
-
-    def discard(self, node: Node) -> None:
-        with self._lock:
-            idle = self._idle.pop(node, [])
-        _close_all({node: idle})
-
-    def close(self) -> None:
-        self._leave_parent()
-        with self._lock:
-            idle, self._idle = self._idle, {}
-        _close_all(idle)
-
-
-def _close_all(idle: dict[Node, list[_Connection]]) -> None:
-    for connections in idle.values():
-        for connection in connections:
-            connection.close()
-
-
-def _is_open(connection: http.client.HTTPConnection) -> bool:
-    """Checks an idle connection. Sending on one that the node has closed would leave the outcome unknown."""
-    connection.sock.settimeout(0)
-    try:
-        connection.sock.recv(1)
-    except BlockingIOError, ssl.SSLWantReadError:
-        return True
-    except OSError:
-        pass
-    return False
-
-
-def _open[T](openings: dial.Openings[_Connection], call: Call[T], node: Node, timeout: float) -> _Connection:
-    try:
-        connection = openings.open(lambda: _connect(node), timeout)
-    except OSError as error:
-        raise TransportError(error, sent=False) from error
-    call.connected_to(connection.node)
-    return connection
-
-
-def _connect(node: Node) -> _Connection:
-    tls = context_of(node.tls) if node.tls else None
-    connection = (
-        http.client.HTTPSConnection(node.host, node.port, context=tls)
-        if tls
-        else http.client.HTTPConnection(node.host, node.port)
-    )
-    connection.sock, peer = dial.connect_node(node.host, node.port, tls, node.host)
-    return _Connection(node, peer, connection)
-
-
-def _send[T](connection: _Connection, call: Call[T], timeout: float) -> http.client.HTTPResponse:
-    request, client = call.outgoing, connection.http
-    try:
-        client.sock.settimeout(timeout)
-        client.request(request.method, connection.node.prefix + request.path, request.body, call.headers)
-        return client.getresponse()
-    except _IO_ERRORS as error:
-        dial.suspect(connection.peer)
-        raise TransportError(error, sent=True) from error
-
-
-def _exchange[T](connection: _Connection, call: Call[T], timeout: float) -> Response:
-    sock = connection.http.sock  # a response that closes the connection takes it over
-    response = _send(connection, call, timeout)
-    if isinstance(call, Batch) and call.has_lines(response.status, response.getheader("Content-Type")):
-        try:
-            while not response.isclosed():
-                sock.settimeout(call.limit())
-                if not (piece := response.read1()):
-                    break
-                call.feed(piece)
-        except _IO_ERRORS as error:
-            raise TransportError(error, sent=True) from error
-    return _read(response)
-
-
-def _read(response: http.client.HTTPResponse) -> Response:
-    try:
-        header = response.getheader
-        subject = header("Writ-Entity"), header("Writ-Key"), header("Writ-Tenant")
-        return Response(response.status, header("Retry-After"), response.read(), *subject)
-    except _IO_ERRORS as error:
-        raise TransportError(error, sent=True) from error
-
-
-def _follow(response: http.client.HTTPResponse, watch: requests.Watch) -> Generator[Changes, None, Response | None]:
+def _follow(connection: Connection, watch: requests.Watch) -> Generator[Changes, None, Response | None]:
     """Yields the batches of one connection, and returns the error that ends it, or None if it has an outdated token."""
-    with response:
-        if response.status != 200:
-            return _read(response)
-        try:
-            for line in response:
-                event = watch.on_line(line)
-                if isinstance(event, Response):
-                    return event
-                if event:
-                    yield event
-                    if not watch.advance(event):
-                        return None
-        except _IO_ERRORS as error:
-            raise TransportError(error, sent=True) from error
-    raise TransportError(EOFError("the stream has ended"), sent=True)
+    connection.send(watch.call.outgoing, watch.call.headers, MAX_SILENCE)
+    if connection.parser.status != 200:
+        return connection.read(MAX_SILENCE)
+    while True:
+        event = watch.on_line(connection.readline(MAX_SILENCE))
+        if isinstance(event, Response):
+            return event
+        if event:
+            yield event
+            if not watch.advance(event):
+                return None
 
 
 def _sleep(pauses: Iterator[float]) -> None:

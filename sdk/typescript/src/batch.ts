@@ -1,9 +1,10 @@
 /** Sends many commands in few requests, and retries those that need it. */
 import type { RetryBudget } from "./budget.js";
-import { type Attempt, Call, LAST_ATTEMPT_MS, MIN_PAUSE_MS, RETRIED, problemOf, storedError, waitsForEntity } from "./call.js";
+import { Call, LAST_ATTEMPT_MS, MIN_PAUSE_MS, RETRIED, problemOf, storedError, waitsForEntity } from "./call.js";
 import type { Cluster } from "./cluster.js";
 import { BatchError, NotExecutedError, OutcomeUnknownError, type Problem, WritError } from "./errors.js";
 import { type Json, type JsonObject, parseObject } from "./json.js";
+import type { Answer, Attempt } from "./transport.js";
 import type { CallOptions } from "./types.js";
 
 // The most commands of one call. All are held in memory, so an endless iterator must end in an error.
@@ -31,6 +32,7 @@ export interface Encoded {
 
 /** A command, and what its attempts have shown. */
 class Command {
+  readonly kind: string;
   readonly id: string;
   readonly key: string;
   issuedAt: Date | undefined;
@@ -44,6 +46,7 @@ class Command {
   result: unknown;
 
   constructor({ kind, id, name, key, body, issuedAt, ifVersion }: Encoded) {
+    this.kind = kind;
     this.id = id;
     this.key = key;
     this.issuedAt = issuedAt;
@@ -76,10 +79,12 @@ export async function sendMany<I, R>(
     }
   });
   for (let start = 0; start < commands.length; ) {
-    const batch = fitting(commands.slice(start, start + MAX_COMMANDS), MAX_LENGTH);
-    start += batch.length;
-    const breakdown = await new Batch(cluster, batch, convert, options).finish();
-    if (!breakdown) continue;
+    const part = fitting(commands.slice(start, start + MAX_COMMANDS), MAX_LENGTH);
+    start += part.length;
+    // Each leader gets a batch. Those must run at the same time, because one command may wait for another.
+    const batches = Array.from(Map.groupBy(part, ({ kind, id }) => cluster.routes.leader(kind, id)).values(), (each) => new Batch(cluster, each, convert, options));
+    const breakdowns = await Promise.all(batches.map((batch) => batch.finish())), [breakdown] = breakdowns;
+    if (!breakdown || breakdowns.includes(undefined)) continue;
     const { reason, metadata } = breakdown, detail = `the command was not sent, because the commands before it have failed: ${breakdown.detail}`;
     for (const command of commands.slice(start)) command.giveUp({ reason, detail, metadata });
     break;
@@ -132,7 +137,8 @@ class Batch extends Call {
   private hasLines = false;
 
   constructor(cluster: Cluster, commands: Command[], private readonly convert: (reply: Json | undefined) => unknown, options: CallOptions) {
-    super(cluster, { method: "POST", path: "/v1/:batch", headers: { "Content-Type": JSON_LINES }, key: "batch" }, options);
+    const { kind, id } = commands[0] as Command;
+    super(cluster, { method: "POST", path: "/v1/:batch", headers: { "Content-Type": JSON_LINES }, key: "batch", entity: [kind, id] }, options);
     const now = cluster.virtualTime?.() ?? new Date(), withTime = `,"issued_at":"${now.toISOString()}"}\n`;
     for (const command of commands) {
       command.line += command.issuedAt ? "}\n" : withTime;
@@ -171,13 +177,14 @@ class Batch extends Call {
   }
 
   /** Takes each line as it arrives, so that it counts even if the rest is lost. */
-  protected async read(response: Response, attempt: Attempt): Promise<string> {
-    if (response.status !== 200 || !response.body || !response.headers.get("Content-Type")?.startsWith(JSON_LINES)) return super.read(response, attempt);
+  protected async read(response: Answer, attempt: Attempt): Promise<string> {
+    if (response.status !== 200 || !response.header("Content-Type")?.startsWith(JSON_LINES)) return super.read(response, attempt);
     this.hasLines = true;
-    const reader = response.body.getReader(), decoder = new TextDecoder();
+    const decoder = new TextDecoder();
     for (let unread = ""; ; ) {
-      const { value, done } = await attempt.within(this.limit(), reader.read());
-      if (done) return "";
+      const value = await attempt.within(this.limit(), response.next());
+      if (!value) return "";
+      this.cluster.routes.endWait(this.index); // the node is not silent
       const [first, ...rest] = decoder.decode(value, { stream: true }).split("\n");
       unread += first;
       for (const next of rest) {
@@ -234,7 +241,7 @@ class Batch extends Call {
     return this.pending.size === 0;
   }
 
-  refused(status: number, body?: JsonObject, retryAfter?: string | null): Promise<void> {
+  refused(status: number, body?: JsonObject, retryAfter?: string): Promise<void> {
     if (this.hasLines && this.sent.size > 0) return this.failed(new Error("the response lacks the lines of some commands"));
     if (this.hasLines) {
       this.doubt(false); // this keeps the tenant of the commands that are in doubt

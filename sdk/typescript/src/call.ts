@@ -1,10 +1,10 @@
 import type { RetryBudget } from "./budget.js";
 import { Cluster, printable } from "./cluster.js";
-import { withDispatcher } from "./dispatchers.js";
 import { NotExecutedError, OutcomeUnknownError, type Problem, RejectedError, WritError } from "./errors.js";
 import { type JsonObject, isObject, parseObject } from "./json.js";
 import { TenantPin, type TokenTenant } from "./tenant.js";
 import { authorization, waitFor } from "./token.js";
+import { type Answer, Attempt, mayPass } from "./transport.js";
 import type { CallOptions } from "./types.js";
 
 export const RETRIED = new Set(["NOT_EXECUTED", "OVERLOADED", "NOT_YET", "OUTCOME_UNKNOWN", "IN_FLIGHT"]);
@@ -41,37 +41,15 @@ export interface Request {
   issuedAt?: Date | undefined;
   /** What the response must repeat: the entity as kind/id, and the key. */
   subject?: readonly [string, string] | undefined;
+  /** The kind and the id whose leader should get the request. */
+  entity?: readonly [string, string] | undefined;
+  /** Whether it waits for a version, so that a late answer says nothing about the node. */
+  waits?: boolean | undefined;
   /** Makes the request and its response carry protobuf. */
   typed?: true | undefined;
 }
 
 const TENANT_LOOKUP: Request = { method: "GET", path: "/v1/" };
-
-/** One HTTP request. It is aborted when its timer runs out, or when the caller's signal fires. */
-export class Attempt {
-  private readonly controller = new AbortController();
-  readonly signal = this.controller.signal;
-  private readonly abort = () => this.controller.abort();
-
-  constructor(private readonly caller?: AbortSignal) {
-    caller?.addEventListener("abort", this.abort);
-  }
-
-  /** Awaits one step of the request, and aborts the request if that takes longer than ms. */
-  async within<T>(ms: number, step: Promise<T>): Promise<T> {
-    const timer = setTimeout(this.abort, ms);
-    try {
-      return await step;
-    } finally {
-      clearTimeout(timer);
-    }
-  }
-
-  end(): void {
-    this.caller?.removeEventListener("abort", this.abort);
-    this.abort();
-  }
-}
 
 /** The attempts of one request. After a failure, its methods wait for the next attempt or throw the final error. */
 export class Call {
@@ -102,7 +80,7 @@ export class Call {
   constructor(protected readonly cluster: Cluster, protected readonly request: Request, private readonly options: CallOptions) {
     const timeoutMs = options.timeoutMs ?? cluster.timeoutMs;
     if (!(timeoutMs > 0)) throw new RangeError(`timeoutMs is ${timeoutMs}: give a positive number`);
-    this.index = cluster.preferred;
+    this.index = this.firstNode();
     this.expectsTenant = cluster.learnsTenant && request.key !== undefined;
     const traceparent = cluster.traceparent?.();
     this.headers = { ...cluster.headers, ...request.headers, ...(traceparent && { traceparent: printable("the traceparent", traceparent) }) };
@@ -120,17 +98,12 @@ export class Call {
     for (;;) {
       if (this.cluster.tokens.due) await this.awaitToken();
       const attempt = this.begin();
-      let response: Response, text: string;
+      let response: Answer, text: string;
       try {
-        response = await attempt.within(this.limit(), this.send(attempt));
-        text = await this.read(response, attempt);
-        this.checkSubject(response);
-        this.noteTenant(response);
+        [response, text] = await this.exchange(attempt);
       } catch (error) {
         await this.failed(error);
         continue;
-      } finally {
-        attempt.end();
       }
       const body = parseObject(text);
       if (this.request === TENANT_LOOKUP && response.status !== 401) { // any answer has the header, unless a proxy removes it
@@ -144,11 +117,27 @@ export class Call {
         this.succeeded();
         return body ?? {};
       }
-      await this.refused(response.status, body, response.headers.get("Retry-After"));
+      await this.refused(response.status, body, response.header("Retry-After"));
     }
   }
 
-  protected read(response: Response, attempt: Attempt): Promise<string> {
+  private async exchange(attempt: Attempt): Promise<[Answer, string]> {
+    const { routes } = this.cluster, measuresSilence = this.request.entity && !this.request.waits;
+    this.cluster.refreshRoutes();
+    if (measuresSilence) routes.beginWait(this.index, this.attemptBegan);
+    try {
+      const response = await attempt.within(this.limit(), this.send(attempt)), text = await this.read(response, attempt);
+      this.checkSubject(response);
+      this.noteTenant(response);
+      routes.answered(this.index);
+      return [response, text];
+    } finally {
+      attempt.end();
+      if (measuresSilence) routes.endWait(this.index);
+    }
+  }
+
+  protected read(response: Answer, attempt: Attempt): Promise<string> {
     return attempt.within(this.limit(), response.text());
   }
 
@@ -170,7 +159,22 @@ export class Call {
         throw this.finalError(error);
       });
     }
-    this.index = cluster.preferred;
+    this.index = this.firstNode();
+  }
+
+  private leader(): number | undefined {
+    const { entity } = this.request;
+    return entity && this.cluster.routes.leader(entity[0], entity[1]);
+  }
+
+  private firstNode(): number {
+    return this.cluster.routes.pick(this.leader() ?? this.cluster.preferred);
+  }
+
+  private nextNode({ reason, metadata }: Problem): number {
+    // Another node would only forward such a call, and does not know of its earlier attempts.
+    const leader = reason === "OVERLOADED" || metadata?.pending_until ? this.leader() : undefined;
+    return leader === undefined ? this.cluster.routes.pick(this.index + 1, this.index) : this.cluster.routes.pick(leader);
   }
 
   /** Waits until the next attempt has an up-to-date bearer token. */
@@ -199,13 +203,12 @@ export class Call {
     return Math.max(1, Math.min(this.attemptMs, this.deadline - performance.now()));
   }
 
-  send({ signal }: Attempt): Promise<Response> {
+  send(attempt: Attempt): Promise<Answer> {
     const { method, path, body, typed } = this.request;
     const encoding = typed ? `${path.includes("?") ? "&" : "?"}encoding=protobuf` : "";
     const expected = this.expectsTenant ? this.knownTenant?.tenant : this.pin.expected(this.token);
     const headers = expected ? { ...this.headers, "Writ-Expected-Tenant": expected } : this.headers;
-    const start = () => this.cluster.fetch(this.node() + path + encoding, { method, body: body as NonNullable<RequestInit["body"]>, signal, redirect: "manual", headers });
-    return this.needsNewConnection ? withDispatcher(start, "node") : start();
+    return this.cluster.send(this.index, { method, path: path + encoding, headers, body, connection: this.needsNewConnection ? "new" : "any" }, attempt);
   }
 
   /** Converts a response to its declared type. A failure must not pass for a refusal of the command. */
@@ -225,7 +228,7 @@ export class Call {
   }
 
   /** Handles a response that is not a success. */
-  async refused(status: number, body?: JsonObject, retryAfter?: string | null): Promise<void> {
+  async refused(status: number, body?: JsonObject, retryAfter?: string): Promise<void> {
     // A proxy says only the status, and a stream's end only the reason. Never renew twice in a row, because a function
     // may return another bad token each time.
     const renews = (status === 401 || (body?.reason === "UNAUTHENTICATED" && !body.rejected)) && !this.renewed;
@@ -240,7 +243,7 @@ export class Call {
       this.doubt(true); // a proxy may have passed the request on before it failed
       this.unanswered();
       const detail = `${this.node()} answered with status ${status}, but not as Writ`;
-      return this.retry({ reason: "", detail }, status >= 500 || status === 408 || status === 429);
+      return this.retry({ reason: "", detail }, mayPass(status));
     }
     if (body.rejected) {
       this.answered();
@@ -275,13 +278,13 @@ export class Call {
   }
 
   /** Throws if the response belongs to another request. An error or a proxy's response may not say. */
-  private checkSubject({ headers }: Response): void {
-    const named = ["Writ-Entity", "Writ-Key"].map((name) => decodeURIComponent(headers.get(name) ?? ""));
+  private checkSubject(response: Answer): void {
+    const named = ["Writ-Entity", "Writ-Key"].map((name) => decodeURIComponent(response.header(name) ?? ""));
     if (named[0] && named.some((text, i) => text !== this.request.subject?.[i])) throw new Error("the response belongs to another request");
   }
 
-  private noteTenant({ headers }: Response): void {
-    this.answeredTenant = headers.get("Writ-Tenant") ?? "";
+  private noteTenant(response: Answer): void {
+    this.answeredTenant = response.header("Writ-Tenant") ?? "";
     this.cluster.noteTenant(this.token, this.answeredTenant);
   }
 
@@ -293,6 +296,7 @@ export class Call {
 
   /** Makes later calls begin at another node. */
   private unanswered(): void {
+    this.cluster.routes.failed(this.index);
     if (this.cluster.preferred === this.index) this.cluster.preferred = (this.index + 1) % this.cluster.nodes.length;
   }
 
@@ -316,8 +320,8 @@ export class Call {
     } else {
       this.failingSince ??= now;
       this.needsToken ||= problem.reason === "OVERLOADED" || now - this.failingSince > FAILOVER_PERIOD_MS;
+      if (problem.reason !== "OVERLOADED" && !this.options.signal?.aborted) this.cluster.routes.forget();
     }
-    this.index = (this.index + 1) % this.cluster.nodes.length;
     do {
       waitMs += Math.random() * this.pauseMs;
       if (!helps || this.cluster.virtualTime || performance.now() + waitMs + LAST_ATTEMPT_MS >= this.deadline) throw this.finalError(problem);
@@ -325,6 +329,7 @@ export class Call {
       await sleep(waitMs, this.options.signal);
       waitMs = 0;
     } while (this.needsToken && !this.options.signal?.aborted && !this.budget().take());
+    this.index = this.nextNode(problem);
   }
 
   private finalError(problem: Problem): WritError {

@@ -198,10 +198,10 @@ export class Client {
       try {
         const response = await attempt.within(MAX_SILENCE_MS, call.send(attempt));
         status = response.status;
-        if (status !== 200 || !response.body) {
+        if (status !== 200) {
           problem = parseObject(await attempt.within(MAX_SILENCE_MS, response.text()));
         } else {
-          for await (const data of events(response.body, attempt)) {
+          for await (const data of events(response, attempt)) {
             const batch = parseObject(data);
             if (typeof batch?.cursor !== "string") {
               problem = { ...batch, executed: "no" }; // the error that ends the stream
@@ -231,21 +231,21 @@ export class Client {
   ): Promise<T.Outcome<R>> {
     const { key = newKey(), issuedAt = this.cluster.virtualTime?.() ?? new Date(), ifVersion } = options;
     const path = pathOf(segments) + search({ issued_at: issuedAt.toISOString(), if_version: ifVersion });
-    const call = new Call(this.cluster, { method: "POST", path, headers: keyHeader(key), key, issuedAt, subject: subjectOf(segments, key), ...content }, options);
+    const call = new Call(this.cluster, { method: "POST", path, headers: keyHeader(key), key, issuedAt, ...about(segments, key), ...content }, options);
     const body = await call.run("executed");
     return { ...outcomeOf(body, key, call.attempts), reply: call.decode(() => convert(body.reply)) };
   }
 
   private async fetchValue<V>(segments: string[], request: Omit<Request, "path">, options: T.ReadOptions, convert: (body: JsonObject) => V): Promise<T.Reply<V>> {
     const path = pathOf(segments) + search({ min_version: options.minVersion, stale: options.stale });
-    const call = new Call(this.cluster, { ...request, path, subject: subjectOf(segments, "") }, options), body = await call.run("version");
+    const call = new Call(this.cluster, { ...request, path, ...about(segments, ""), waits: Boolean(options.minVersion) }, options), body = await call.run("version");
     const reply = { value: call.decode(() => convert(body)), version: Number(body.version), exists: body.exists === true };
     return typeof body.exists === "boolean" ? reply : Object.defineProperty(reply, "exists", { get: existenceUnknown, enumerable: false });
   }
 
   private async lookUp<R>(method: "GET" | "POST", segments: string[], key: string, options: T.KeyOptions): Promise<T.KeyOutcome<R>> {
     const path = pathOf(segments) + search({ issued_at: options.issuedAt?.toISOString() });
-    const call = new Call(this.cluster, { method, path, headers: keyHeader(key), subject: subjectOf(segments, key) }, options);
+    const call = new Call(this.cluster, { method, path, headers: keyHeader(key), ...about(segments, key) }, options);
     const body = await call.run("state");
     const state = String(body.state);
     if (body.executed === "yes") return { state, executed: "yes", outcome: outcomeOf<R>(body, key, call.attempts) };
@@ -278,8 +278,8 @@ function existenceUnknown(): never {
   throw new WritError({ reason: "NOT_EXECUTED", detail: "the node has not said whether the entity exists: upgrade all nodes to 0.14.0 or later" });
 }
 
-function subjectOf([kind, id]: string[], key: string): Request["subject"] {
-  return [`${kind}/${id}`, key];
+function about([kind = "", id = ""]: string[], key: string): Pick<Request, "subject" | "entity"> {
+  return { subject: [`${kind}/${id}`, key], entity: [kind, id] };
 }
 
 function pathOf(segments: string[]): string {

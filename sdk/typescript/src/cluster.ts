@@ -1,14 +1,20 @@
 import { RetryBudget } from "./budget.js";
-import { mayUseProxy } from "./dispatchers.js";
+import { inBackground } from "./dial.js";
+import { hasFetchOfNode, hasOwnDispatcher, mayUseProxy } from "./dispatchers.js";
+import { parseObject } from "./json.js";
 import { process } from "./node.js";
+import { Routes } from "./routes.js";
 import type { TokenTenant } from "./tenant.js";
-import { fetchWith } from "./tls.js";
-import { TokenSource } from "./token.js";
+import { viaHttp } from "./tls.js";
+import { TokenSource, authorization } from "./token.js";
 import { currentTraceparent } from "./tracing.js";
+import { type Answer, Attempt, type Outgoing, type Transport, mayPass, viaFetch } from "./transport.js";
 import type { ClientOptions } from "./types.js";
 
 // URL has normalized the host, so that each address has one spelling.
 const LOOPBACK = /^(localhost|127(\.\d+){3}|\[::1\]|\[::ffff:7f[\da-f]{2}:[\da-f]+\])$/;
+
+const LOOKUP_TIMEOUT_MS = 5000;
 
 /** The validated addresses and credentials of a client. */
 export class Cluster {
@@ -18,8 +24,8 @@ export class Cluster {
   readonly budget = new RetryBudget();
   readonly outcomeBudget = new RetryBudget();
   readonly timeoutMs: number;
-  readonly fetch: typeof fetch;
-  /** The index of the node that answered last. */
+  readonly routes: Routes;
+  /** The index of the node that answered last. It gets the calls whose leader is not known. */
   preferred: number;
   /** The latest tenant that a node has named, unless the client names one itself. */
   ownTenant: TokenTenant | undefined;
@@ -32,7 +38,9 @@ export class Cluster {
   virtualTime: (() => Date) | undefined;
   private readonly guardsToken: boolean;
   private readonly hasOwnFetch: boolean;
-  private readonly direct = { http: fetchWith({}, "http"), https: fetchWith({}) };
+  private readonly hasTlsFiles: boolean;
+  private readonly viaFetch: Transport;
+  private readonly viaHttp: Transport;
   /** Set once the caller's fetch seems to choose each request's token or tenant. One call then says nothing about the next. */
   private tenantVaries = false;
 
@@ -56,8 +64,11 @@ export class Cluster {
     if (tenant === "") throw new TypeError("the tenant is empty: name one, or leave it out for the token's own");
     if (tenant !== undefined) this.headers["Writ-Tenant"] = encodeURIComponent(tenant);
     this.timeoutMs = timeoutMs ?? 60_000;
-    this.fetch = tls ? fetchWith(tls) : (url, init) => (ownFetch ?? this.fetchFor(String(url)))(url, init); // browsers refuse fetch as a method of ours
     this.hasOwnFetch = Boolean(ownFetch);
+    this.hasTlsFiles = Boolean(tls);
+    this.viaFetch = viaFetch(ownFetch);
+    this.viaHttp = viaHttp(tls);
+    this.routes = new Routes(this.nodes.length);
     this.preferred = Math.floor(Math.random() * this.nodes.length);
   }
 
@@ -68,9 +79,40 @@ export class Cluster {
     if (fix) throw new TypeError(`the token would be sent to ${url} without verified TLS: ${fix}, or give the option insecure (for a worker, also WRIT_INSECURE=1)`);
   }
 
-  /** Returns the global fetch, unless a proxy could read a token that is meant to stay on this machine. */
-  private fetchFor(url: string): typeof fetch {
-    return this.guardsToken && missingProtection(url) && mayUseProxy() ? this.direct[url.startsWith("http:") ? "http" : "https"] : fetch;
+  /** Sends a request to the node with an index. */
+  send(index: number, request: Outgoing, attempt: Attempt): Promise<Answer> {
+    const url = this.nodes[index] ?? "";
+    return (this.needsFetch(url) ? this.viaFetch : this.viaHttp)(url, request, attempt);
+  }
+
+  /** Reports whether the runtime has no better way than fetch, or the program may depend on it. */
+  private needsFetch(url: string): boolean {
+    if (this.hasOwnFetch) return true;
+    if (this.hasTlsFiles || (hasFetchOfNode() && !hasOwnDispatcher())) return false;
+    return !(this.guardsToken && missingProtection(url) && mayUseProxy()); // a proxy could read a token that is meant to stay on this machine
+  }
+
+  /**
+   * Starts the lookups of routes that are due. No call waits for them, or fails with them. There are none in a browser, or
+   * through a fetch of the program, which may choose its own node or expect only the program's requests.
+   */
+  refreshRoutes(): void {
+    if (!this.routes.wantsLookups || this.hasOwnFetch) return;
+    if (!(this.hasTlsFiles || hasFetchOfNode() || "Bun" in globalThis || "Deno" in globalThis)) return;
+    for (const index of this.routes.beginLookups()) this.lookUpRoutes(index).catch(() => this.routes.lookupFailed(index));
+  }
+
+  private async lookUpRoutes(index: number): Promise<void> {
+    const attempt = new Attempt(), timer = inBackground(LOOKUP_TIMEOUT_MS, attempt.abort);
+    try {
+      const headers = { ...this.headers, ...authorization(this.tokens.value) };
+      const answer = await this.send(index, { method: "GET", path: "/v1/:routes", headers, connection: "background" }, attempt), text = await answer.text();
+      if (answer.status === 401 || mayPass(answer.status)) this.routes.lookupFailed(index);
+      else this.routes.learn(index, parseObject(text) ?? {});
+    } finally {
+      clearTimeout(timer);
+      attempt.end();
+    }
   }
 
   /** Remembers the tenant that a node has named for a token. */

@@ -64,7 +64,7 @@ function inOrder(found: Address[], port: number): string[] {
 }
 
 /** Sets a timer that does not keep the process alive. */
-function inBackground(ms: number, fire: () => void): ReturnType<typeof setTimeout> {
+export function inBackground(ms: number, fire: () => void): ReturnType<typeof setTimeout> {
   const timer = setTimeout(fire, ms);
   (timer as unknown as { unref?(): void }).unref?.();
   return timer;

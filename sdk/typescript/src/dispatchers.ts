@@ -23,10 +23,13 @@ const VERSION_2 = Symbol.for("undici.globalDispatcher.2");
 
 let realGlobals: Globals | undefined;
 
+function globalsAsTheyAre(): Globals {
+  return (realGlobals ??= (tryLoad("vm")?.runInThisContext("globalThis") ?? globalThis) as Globals); // Jest has another globalThis
+}
+
 function globals(): Globals {
-  new Headers(); // makes Node.js create the dispatcher
-  realGlobals ??= (tryLoad("vm")?.runInThisContext("globalThis") ?? globalThis) as Globals; // Jest has another globalThis
-  return realGlobals;
+  if (!globalsAsTheyAre()[VERSION_2]) new Headers(); // makes Node.js create the dispatcher
+  return globalsAsTheyAre();
 }
 
 /** Returns the global dispatcher, if it can be found, with longer limits for the headers and for a silent body. */
@@ -58,6 +61,23 @@ function isDefault(dispatcher: Dispatcher): boolean {
   const options = symbolField(direct, "options"), factory = symbolField(direct, "factory");
   if (!options || typeof factory !== "function" || factory.name !== "defaultFactory") return false;
   return Object.values(options).every((value) => value === undefined || value === Infinity);
+}
+
+let checkedFetch: unknown, isBuiltIn = false;
+
+/** Reports whether the global fetch is that of Node.js. A program may have replaced it before it has loaded this library, so only its source tells. */
+export function hasFetchOfNode(): boolean {
+  if (checkedFetch !== globalThis.fetch) {
+    checkedFetch = globalThis.fetch;
+    isBuiltIn = typeof checkedFetch === "function" && Function.prototype.toString.call(checkedFetch).includes("require('internal/deps/undici/undici')");
+  }
+  return isBuiltIn;
+}
+
+/** Reports whether the program has set a dispatcher or a proxy for the fetch of Node.js. */
+export function hasOwnDispatcher(): boolean {
+  const dispatcher = globalsAsTheyAre()[VERSION_2];
+  return dispatcher !== undefined && !(classOf(dispatcher) === "Agent" && isDefault(dispatcher));
 }
 
 /** Reports whether the global fetch may hand a request to a proxy. Unlike browsers, these runtimes do that for loopback too. */

@@ -2,6 +2,7 @@
 import { amounts } from "./checks.js";
 import type { Socket } from "./node.js";
 import { EMPTY, type RawCall, type Result, type Task } from "./protocol.js";
+import { concat } from "./values.js";
 
 export interface Frame {
   type?: string;
@@ -38,16 +39,6 @@ function resolveSpans(fields: Record<string, unknown>, data: Uint8Array): void {
       resolveSpans(value as Record<string, unknown>, data);
     }
   }
-}
-
-function concat(parts: Uint8Array[]): Uint8Array {
-  const whole = new Uint8Array(parts.reduce((size, part) => size + part.length, 0));
-  let at = 0;
-  for (const part of parts) {
-    whole.set(part, at);
-    at += part.length;
-  }
-  return whole;
 }
 
 function commasOutsideStrings(json: string): number {
@@ -154,7 +145,7 @@ export class Link {
       if (this.failure) throw this.failure;
       await new Promise<void>((resolve) => (this.wake = resolve));
     }
-    const all = this.chunks.length > 1 ? concat(this.chunks) : this.chunks[0] ?? EMPTY;
+    const all = concat(this.chunks);
     [this.chunks, this.size] = [[all.subarray(size)], this.size - size];
     return all.subarray(0, size);
   }

@@ -1,4 +1,4 @@
-/** The parts of Node.js that a worker uses. They are declared here so that the library needs no @types/node. */
+/** The parts of Node.js that the library uses. They are declared here so that the library needs no @types/node. */
 import { orUndefined } from "./values.js";
 
 interface Emitter<Events> {
@@ -24,7 +24,9 @@ export interface Socket extends Emitter<{
   destroy(error?: Error): void;
 }
 
-interface Response extends Emitter<{ data: (chunk: Uint8Array) => void; close: () => void }>, AsyncIterable<Uint8Array> {
+export interface Response extends Emitter<{ data: (chunk: Uint8Array) => void; end: () => void; close: () => void }>, AsyncIterable<Uint8Array, undefined> {
+  readonly destroyed: boolean;
+  readonly readableEnded: boolean;
   statusCode: number;
   headers: Record<string, string>;
 }
@@ -36,7 +38,7 @@ interface Request extends Emitter<{
   timeout: () => void;
   socket: (socket: Socket) => void;
 }> {
-  end(body?: RequestInit["body"]): void;
+  end(body?: string | Uint8Array): void;
   destroy(error?: Error): void;
 }
 
@@ -49,22 +51,23 @@ export interface TlsOptions {
 
 export interface Agent {
   readonly freeSockets: Record<string, Socket[] | undefined>;
-  createConnection(options: { host: string; port: number | string }, done: (error: Error | null, socket?: Socket) => void): void;
-  destroy(): void;
+  createConnection(options: object, done: (error: Error | null, socket?: Socket) => void): void;
 }
 
-interface RequestOptions extends TlsOptions {
-  method?: string | undefined;
+interface RequestOptions {
+  method?: string;
+  host?: string;
+  port?: number;
+  path?: string;
   headers: Record<string, string>;
   agent?: Agent;
   createConnection?: () => Socket;
   defaultPort?: number;
-  timeout?: number | undefined;
-  signal?: AbortSignal | null | undefined;
 }
 
 interface Http {
-  Agent: new (options: { keepAlive: true; timeout: number }) => Agent;
+  Agent: new (options: { keepAlive: boolean; timeout?: number }) => Agent;
+  request(options: RequestOptions): Request;
   request(url: string, options: RequestOptions): Request;
   createServer(listener: (request: unknown, response: { writeHead(status: number): { end(): void } }) => void): Server;
 }

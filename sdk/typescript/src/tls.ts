@@ -1,6 +1,8 @@
-/** Gives each new connection the current content of a program's certificate files. */
+/** Sends a client's requests with node:http, and gives each new connection the current content of a program's certificate files. */
 import { dial, suspect } from "./dial.js";
-import { type Agent, type Modules, type Socket, type TlsOptions, load } from "./node.js";
+import { type Agent, type Modules, type Response, type TlsOptions, load } from "./node.js";
+import type { Answer, Attempt, Outgoing, Transport } from "./transport.js";
+import { concat } from "./values.js";
 
 /** The paths of PEM files. Each new connection uses their current content, or the last good one while a file is missing or damaged. */
 export interface TlsFiles {
@@ -59,65 +61,120 @@ function holdsCertificates({ X509Certificate }: Modules["crypto"], pem = ""): bo
   }
 }
 
+const NO_FILES: TlsOptions = {};
+
 /**
- * Returns as much of fetch as a client needs, for one scheme. It uses no proxy, and follows the files, whereas the fetch
+ * Returns a transport that takes far less CPU time than fetch. It uses no proxy, and follows the files, whereas the fetch
  * of Node.js reads its authorities only when the process starts.
  */
-export function fetchWith(files: TlsFiles, scheme: "http" | "https" = "https"): typeof fetch {
-  let current: (() => TlsOptions) | undefined, agent: Agent | undefined;
-  return async (url, { method, headers, body, signal } = {}) => {
-    const http = load(scheme);
+export function viaHttp(files: TlsFiles | undefined): Transport {
+  const pools = new Map<string, Pool>();
+  let current = files ? undefined : () => NO_FILES;
+  return (node, request, attempt) => {
     try {
-      current ??= followFiles(files);
+      current ??= followFiles(files ?? {});
     } catch (error) {
-      throw failure(Object.assign(new Error(String(error)), { code: "CERT_FILE_UNREADABLE" }));
+      return Promise.reject(failure(String(error), "CERT_FILE_UNREADABLE"));
     }
-    const pool = (agent ??= newAgent(http, scheme === "https"));
-    const request = http.request(String(url), { method, headers: headers as Record<string, string>, signal, agent: pool, ...current() });
+    const tls = current();
+    let pool = pools.get(node);
+    if (pool?.tls !== tls) pools.set(node, (pool = new Pool(node, tls))); // the former one's connections expire
+    return pool.send(request, attempt);
+  };
+}
+
+/** The connections to one node, with one content of the certificate files. */
+class Pool {
+  private readonly http: Modules["http"];
+  private readonly host: string;
+  private readonly port: number;
+  private readonly prefix: string;
+  private readonly shared: Agent;
+  private readonly unshared: Agent;
+
+  constructor(node: string, readonly tls: TlsOptions) {
+    const { protocol, hostname, port, pathname } = new URL(node), secure = protocol === "https:";
+    this.http = load(secure ? "https" : "http");
+    this.host = hostname.replace(/^\[|\]$/g, "");
+    this.port = Number(port) || (secure ? 443 : 80);
+    this.prefix = pathname === "/" ? "" : pathname;
+    this.shared = new this.http.Agent({ keepAlive: true, timeout: IDLE_MS });
+    this.unshared = new this.http.Agent({ keepAlive: false });
+    this.shared.createConnection = this.unshared.createConnection = (_, done) => {
+      dial(this.host, this.port, secure ? tls : undefined).then((socket) => done(null, socket), done);
+    };
+  }
+
+  send({ method, path, headers, body, connection }: Outgoing, attempt: Attempt): Promise<Answer> {
     return new Promise((resolve, reject) => {
-      let answered = false, peer: [string | undefined, number | undefined] | undefined;
-      request.on("socket", (socket) => (peer = [socket.remoteAddress, socket.remotePort]));
-      // A request that is waiting for its connection reports nothing until that is open.
-      const abort = () => reject(failure(Object.assign(new Error("no connection in time"), { code: "UND_ERR_CONNECT_TIMEOUT" })));
-      signal?.addEventListener("abort", () => peer ?? abort());
-      request.on("error", (error) => {
-        if (peer && !answered) {
-          suspect(...peer);
-          closeIdle(pool);
+      const agent = connection === "any" ? this.shared : this.unshared, { host, port } = this;
+      // Some firewalls refuse a request without a User-Agent.
+      const request = this.http.request({ agent, host, port, method, path: this.prefix + path, headers: { ...headers, "User-Agent": "node" } });
+      let state: "connecting" | "sent" | "answered" | "ended" = "connecting", peer: string | undefined;
+      attempt.cancel = () => {
+        if (state === "connecting") reject(failure("no connection in time", "UND_ERR_CONNECT_TIMEOUT"));
+        if (state === "sent") {
+          suspect(peer, port);
+          reject(new Error("the attempt has timed out, or was aborted"));
         }
-        reject(failure(error));
+        state = "ended";
+        request.destroy();
+      };
+      request.on("socket", (socket) => {
+        state = "sent";
+        peer = socket.remoteAddress;
+        if (connection === "background") socket.unref();
+      });
+      request.on("error", (error) => {
+        if (state === "sent" && connection === "any") {
+          suspect(peer, port);
+          this.closeIdle();
+        }
+        reject(error);
       });
       request.on("response", (response) => {
-        answered = true;
-        const chunks = response[Symbol.asyncIterator]();
-        const stream = new ReadableStream<Uint8Array>({
-          pull: (controller) => chunks.next().then((chunk) => (chunk.done ? controller.close() : controller.enqueue(chunk.value))),
-          cancel: () => request.destroy(),
-        });
-        try {
-          resolve(new Response(stream, { status: response.statusCode, headers: response.headers }));
-        } catch (error) { // a status that allows no body, which no node sends
-          request.destroy();
-          reject(error);
-        }
+        state = "answered";
+        response.on("end", () => (attempt.cancel = undefined));
+        resolve(new HttpAnswer(response));
       });
-      request.end(body ?? undefined);
+      request.end(body);
     });
-  };
+  }
+
+  /** Closes the idle connections, which may have met the same fate as one that has failed. */
+  private closeIdle(): void {
+    for (const socket of Object.values(this.shared.freeSockets).flat()) socket?.destroy();
+  }
 }
 
-function newAgent(http: Modules["http"], secure: boolean): Agent {
-  const agent = new http.Agent({ keepAlive: true, timeout: IDLE_MS });
-  agent.createConnection = (options, done) => {
-    const tls = secure ? { ...options, path: undefined, signal: undefined, timeout: undefined } : undefined;
-    dial(options.host, Number(options.port), tls).then((socket) => done(null, socket), done);
-  };
-  return agent;
+const decoder = new TextDecoder();
+
+class HttpAnswer implements Answer {
+  readonly status: number;
+  private pieces: AsyncIterator<Uint8Array, undefined> | undefined;
+
+  constructor(private readonly response: Response) {
+    this.status = response.statusCode;
+  }
+
+  header(name: string): string | undefined {
+    return this.response.headers[name.toLowerCase()];
+  }
+
+  text(): Promise<string> {
+    const { response } = this, pieces: Uint8Array[] = [];
+    return new Promise((resolve, reject) => {
+      const closed = () => response.readableEnded || reject(new Error("the connection was closed before the response had ended"));
+      if (response.destroyed) closed();
+      response.on("data", (piece) => pieces.push(piece));
+      response.on("end", () => resolve(decoder.decode(concat(pieces))));
+      response.on("close", closed);
+    });
+  }
+
+  async next(): Promise<Uint8Array | undefined> {
+    return (await (this.pieces ??= this.response[Symbol.asyncIterator]()).next()).value;
+  }
 }
 
-/** Closes the idle connections, which may have met the same fate as one that has failed. */
-function closeIdle(agent: Agent): void {
-  for (const socket of Object.values(agent.freeSockets).flatMap((idle): Socket[] => idle ?? [])) socket.destroy();
-}
-
-const failure = (cause: Error) => Object.assign(new TypeError("fetch failed"), { cause });
+const failure = (message: string, code: string) => Object.assign(new Error(message), { code });

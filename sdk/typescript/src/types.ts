@@ -22,9 +22,9 @@ export interface ClientOptions extends TokenOptions {
   tenant?: string | undefined;
   /** How long a call is retried. Default: 60,000. */
   timeoutMs?: number | undefined;
-  /** Certificate files, for example of a private authority. The client then uses node:https instead of fetch. */
+  /** Certificate files, for example of a private authority. The client then never uses fetch. */
   tls?: TlsFiles | undefined;
-  /** Replaces the global fetch. */
+  /** Sends the client's requests. The client then does not look for the leaders. */
   fetch?: typeof fetch | undefined;
   /** Returns the caller's current W3C trace context, which the handlers then see. Default: that of OpenTelemetry, if it is registered. */
   traceparent?: (() => string | undefined) | undefined;

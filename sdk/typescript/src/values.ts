@@ -59,3 +59,15 @@ function withCopiedValues(value: Record<string, unknown>, copies?: Map<unknown, 
   for (const key of Object.keys(copy)) if (typeof copy[key] === "object") copy[key] = copyOf(copy[key], copies);
   return copy;
 }
+
+/** Joins byte arrays. A single one is returned as it is. */
+export function concat(parts: Uint8Array[]): Uint8Array {
+  if (parts.length === 1) return parts[0] as Uint8Array;
+  const whole = new Uint8Array(parts.reduce((size, part) => size + part.length, 0));
+  let at = 0;
+  for (const part of parts) {
+    whole.set(part, at);
+    at += part.length;
+  }
+  return whole;
+}

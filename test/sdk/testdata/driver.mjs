@@ -1,12 +1,21 @@
 // Makes one call with the TypeScript client, and prints each result as a line of JSON.
 import { App, BatchError, Client, WritError, int, str } from "writ";
 
-const app = new App("writ.account.v1"), money = (name) => app.message(name, { amount_minor: int(1), currency: str(2) });
+const money = (name) => new App("writ.account.v1").message(name, { amount_minor: int(1), currency: str(2) });
 const Balance = money("Balance");
 
 function many(client, { id, name, key, count }) {
   const items = Array.from({ length: count }, (_, i) => ({ id: `${id}${i % 7}`, fields: { amount_minor: i + 1, currency: "EUR" }, key: key && `${key}${name}${i}` }));
   return client.callMany({ kind: "account", message: money(name), reply: Balance }, items);
+}
+
+/** Never ends. Each round has single calls and a batch, all to new accounts. */
+async function* rounds(client, id) {
+  for (let n = 0; ; n++) {
+    for (let i = 0; i < 7; i++) await client.submit("account", `${id}${n}/${"x".repeat(9 * i)}`, "Deposit", { amount_minor: 1, currency: "EUR" });
+    yield many(client, { id: `${id}${n}-`, name: "Deposit", count: 14 });
+    await new Promise((resolve) => setTimeout(resolve, 100));
+  }
 }
 
 function show(result) {
@@ -33,6 +42,7 @@ async function main(c) {
   const result = {
     submit: () => client.submit(kind, id, name, fields, { key, issuedAt, ifVersion: c.if_version }),
     many: () => many(client, c),
+    rounds: () => rounds(client, id),
     exists: async () => ({ exists: (await client.read(kind, id)).exists }),
     find: async () => ({ exists: (await client.find({ name: "account", state: Balance }, id)) !== undefined }),
     outcome: () => client.outcome(kind, id, name, key),

@@ -3,6 +3,7 @@
 import asyncio
 import dataclasses
 import inspect
+import itertools
 import json
 import ssl
 import sys
@@ -47,8 +48,21 @@ def many(client, id, name, key, count):
     return client.call_many(command, items)
 
 
+async def awaited(pending):
+    return await pending if inspect.isawaitable(pending) else pending
+
+
+async def rounds(client, id):
+    """Never ends. Each round has single calls and a batch, all to new accounts."""
+    for n in itertools.count():
+        for i in range(7):
+            await awaited(client.call(deposit, f"{id}{n}/{'x' * 9 * i}", Deposit(1, "EUR")))
+        yield await awaited(many(client, f"{id}{n}-", "Deposit", None, 14))
+        await asyncio.sleep(0.1)
+
+
 async def existence(pending, exists):
-    return {"exists": exists(await pending if inspect.isawaitable(pending) else pending)}
+    return {"exists": exists(await awaited(pending))}
 
 
 def show(result):
@@ -85,6 +99,7 @@ def start(client, c):
     return {
         "submit": lambda: client.submit(kind, id, name, fields, key=key, issued_at=at, if_version=c.get("if_version")),
         "many": lambda: many(client, id, name, key, c.get("count")),
+        "rounds": lambda: rounds(client, id),
         "exists": lambda: existence(client.read(kind, id), lambda reply: reply.exists),
         "find": lambda: existence(client.find(accounts, id), lambda state: state is not None),
         "outcome": lambda: client.outcome(kind, id, name, key),
@@ -108,7 +123,7 @@ async def main(cls, c):
         for item in result:
             emit(item)
     else:
-        emit(await result if inspect.isawaitable(result) else result)
+        emit(await awaited(result))
 
 
 try:
