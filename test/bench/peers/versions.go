@@ -20,6 +20,7 @@ const (
 	onThreeNodes  = "three nodes"
 	onOneNode     = "one node"
 	afterWindow   = ", after a window of 10 s"
+	inTypeScript  = ", TypeScript worker"
 	inTurns       = ", in turns"
 	commandsOn    = "plain commands on "
 	withOneClient = "one client on three nodes"
@@ -37,6 +38,7 @@ func versionRows() []row {
 		{onThreeNodes + inGo, together(securedOrders(golang(), 3))},
 		{onThreeNodes + inGo + afterWindow, together(besideCleanup(securedOrders(golang(), 3)))},
 		{onThreeNodes + inPython, together(securedOrders(python(), 3))},
+		{onThreeNodes + inTypeScript, together(securedOrders(typeScript(), 3))},
 		{onOneNode + inGo, together(securedOrders(golang(), 1))},
 		{onOneNode + inPython, together(securedOrders(python(), 1))},
 		{onOneNode + inPython + inTurns, oneAfterAnother(securedOrders(python(), 1))},
@@ -271,6 +273,8 @@ func (r results) versionTargets(rate int) []target {
 		of(onThreeNodes+inGo, "throughput", perSecond, "≥", 0.97),
 		of(onOneNode+inPython+inTurns, "throughput", perSecond, "≥", 1.3),
 		of(onOneNode+inPython, "worker's CPU time", workerProcessor, "≤", 0.75),
+		of(onThreeNodes+inPython, "worker's CPU time", workerProcessor, "≤", 0.85),
+		of(onThreeNodes+inTypeScript, "worker's CPU time", workerProcessor, "≤", 0.8),
 		of(commandsOn+onOneNode, "throughput", perSecond, "≥", 0.95),
 	)
 	for _, l := range languages() {
