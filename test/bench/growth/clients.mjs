@@ -5,7 +5,7 @@ const { App, Client, int, str } = await import(process.env.LIBRARY);
 const [accounts, tasks] = process.argv.slice(2).map(Number);
 const app = new App("writ.account.v1"), money = (name) => app.message(name, { amount_minor: int(1), currency: str(2) });
 const deposit = { kind: "account", message: money("Deposit"), reply: money("Balance") };
-const client = new Client({ nodes: process.env.WRIT_URL.split(",") });
+const client = new Client({ nodes: process.env.WRIT_URL.split(","), token: process.env.WRIT_TOKEN });
 
 for await (const seconds of createInterface(process.stdin)) {
   const end = performance.now() + 1000 * seconds, began = process.cpuUsage();

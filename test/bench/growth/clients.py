@@ -67,7 +67,7 @@ async def in_tasks(client: writ.AsyncClient, end: float) -> int:
 
 def serve(name: str) -> None:
     """Calls for the seconds in each line of the input, and then prints its calls and its CPU seconds."""
-    client = getattr(writ, name)(os.environ["WRIT_URL"].split(","))
+    client = getattr(writ, name)(os.environ["WRIT_URL"].split(","), token=os.environ["WRIT_TOKEN"])
     with asyncio.Runner() as runner:
         for line in sys.stdin:
             end, began = time.monotonic() + float(line), time.process_time()
@@ -84,7 +84,8 @@ def run_pair(pair: list[subprocess.Popen[str]], seconds: str) -> list[tuple[floa
 
 
 def main(stack: ExitStack, binary: str, other_sdk: str, seconds: str = "4", only: str = "") -> None:
-    lab, sdks = Lab(stack, binary, nodes=3), [Path(__file__).parents[3] / "sdk", Path(other_sdk)]
+    lab, sdks = Lab(stack, binary, secured=True), [Path(__file__).parents[3] / "sdk", Path(other_sdk)]
+    lab.env |= dict.fromkeys(("SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS"), lab.env["WRIT_CA"])
     rows = {
         "TypeScript (target 0.5)": ["node", str(Path(__file__).with_suffix(".mjs")), str(ACCOUNTS), str(TASKS)],
         "Python with threads (target 0.7)": [sys.executable, __file__, "Client"],

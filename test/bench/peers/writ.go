@@ -122,8 +122,9 @@ func startWrit(ctx context.Context, r *run, nodes int, prefix ...string) (addres
 	layout := process.Layout("peers", r.dir, addrs)
 	for i, n := range layout {
 		addresses, r.http = append(addresses, n.GRPC), append(r.http, n.HTTP)
-		args := slices.Concat(r.on(i), []string{r.server}, prefix, n.Args("--init", "--insecure", "--http-api", "on"), r.nodeFlags)
-		node, err := r.start(process.Command{Args: args, Env: r.credentials.nodeEnv(n.ID)})
+		args := slices.Concat(r.on(i), []string{r.server}, prefix, n.Args("--http-api", "on"), r.nodeFlags)
+		// The last release would refuse the flags --init and --insecure, but ignores their variables.
+		node, err := r.start(process.Command{Args: args, Env: append(r.credentials.nodeEnv(n.ID), "WRIT_INIT=true", "WRIT_INSECURE=true")})
 		if err != nil {
 			return nil, err
 		}
