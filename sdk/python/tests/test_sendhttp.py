@@ -142,9 +142,13 @@ class SendHttpTest(unittest.TestCase):
         with tempfile.TemporaryDirectory() as dir:
             self.serve_tls(dir)
             first, second, single = (ssl.create_default_context(cafile=f"{dir}/right") for _ in range(3))
-        with Attempt(repeatable=True):  # another call runs meanwhile
+        other = Attempt(repeatable=True)
+        other.begin()  # another call runs meanwhile
+        try:
             for context in (first, first, single, second, first):
                 self.send(context=context)
+        finally:
+            other.end()
         self.assertIs(self.seen[-1], self.seen[0])
         self.assertIs(self.closed.get(timeout=60), self.seen[2])
         self.send(context=single)

@@ -28,6 +28,7 @@ _WIRE = {
     **{name: _FIXED32 if layout.size == 4 else _FIXED64 for name, layout in _FIXED.items()},
 }
 _MASK = 2**64 - 1
+_MAX_SIMPLE = 2**31 - 1  # every type of integer can hold it
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MAX_DURATION = 315_576_000_000
 _UNKNOWN = "_writ_unknown"
@@ -39,11 +40,20 @@ def marshal(message: object, depth: int = 0) -> bytes:
     """Encodes a message. A value that does not fit its field raises ValueError, which names the field."""
     if depth > MAX_DEPTH:
         raise ValueError(f"the message is nested more than {MAX_DEPTH} deep")
-    out, cls, has_union = bytearray(), message.__class__, False
-    for field in fields(cls).values():
+    cls: type = message.__class__
+    out, has_union = bytearray(), False
+    for field, tag, simple in _tags(cls):
         try:
             value = json_text(message, field) if field.json else getattr(message, field.name)
-            if field.shape != "variant":
+            if simple is str and type(value) is str:
+                if value:
+                    out += tag
+                    _put_bytes(out, value.encode())
+            elif simple is int and type(value) is int and 0 <= value <= _MAX_SIMPLE:
+                if value:
+                    out += tag
+                    _put_varint(out, value)
+            elif field.shape != "variant":
                 _put_field(out, field, value, depth)
             else:
                 has_union = True
@@ -56,6 +66,22 @@ def marshal(message: object, depth: int = 0) -> bytes:
             raise ValueError(f"{cls.__name__}.{field.name}: {error}") from None
     # The last variant of a union wins, so one that only a newer version knows must come first.
     return bytes(_unknown_fields(message) + out if has_union else out + _unknown_fields(message))
+
+
+def _simple_type(field: Field) -> type | None:
+    """Returns str or int for the most common fields, which encoding and decoding handle first and without calls."""
+    is_simple = field.type.name in ("string", "int32", "int64", "uint32", "uint64") and field.type.cls in (str, int)
+    return field.type.cls if is_simple and field.shape == "plain" and not (field.required or field.json) else None
+
+
+@functools.cache
+def _tags(cls: type) -> list[tuple[Field, bytes, type | None]]:
+    """Returns each field of a class with its encoded tag and its simple type."""
+    tags = []
+    for field in fields(cls).values():
+        _put_varint(tag := bytearray(), field.number << 3 | _WIRE[field.type.name])
+        tags.append((field, bytes(tag), _simple_type(field)))
+    return tags
 
 
 def marshal_for(purpose: Purpose, message: object) -> bytes:
@@ -303,7 +329,7 @@ def _message(cls: type, data: bytes, earlier: object, depth: int, use: Use) -> o
     """Decodes a message. If it has occurred before, the two are merged."""
     if depth > MAX_DEPTH:
         raise ValueError(f"the message is nested more than {MAX_DEPTH} deep")
-    known, zeros, mutable, json_fields, frozen = _plan(cls)
+    known, simple, zeros, mutable, json_fields, frozen = _plan(cls)
     values: dict[str, Any]
     if earlier.__class__ is cls:
         values = {f.name: json_text(earlier, f) if f.json else getattr(earlier, f.name) for f in known.values()}
@@ -317,7 +343,11 @@ def _message(cls: type, data: bytes, earlier: object, depth: int, use: Use) -> o
     for number, wire, raw, start, end in records(data):
         field = known.get(number)
         try:
-            if field and field.key and wire == _LENGTH:
+            if (name := simple.get(number << 3 | wire)) and isinstance(raw, bytes):
+                values[name] = raw.decode()
+            elif name and isinstance(raw, int) and raw <= _MAX_SIMPLE:
+                values[name] = raw
+            elif field and field.key and wire == _LENGTH:
                 key, item = field.key.zero(), field.type.zero()
                 for part, part_wire, part_raw, _, _ in records(cast(bytes, raw)):
                     if part == 1 and part_wire == _WIRE[field.key.name]:
@@ -354,6 +384,7 @@ class _Plan(NamedTuple):
     """What decoding needs to know about a class."""
 
     known: dict[int, Field]
+    simple: dict[int, str]  # the name of each field with a simple type, by its tag
     zeros: dict[str, Any]
     mutable: list[Field]  # each message needs its own zeros of these
     json: list[Field]
@@ -365,7 +396,9 @@ def _plan(cls: type) -> _Plan:
     known = fields(cls)
     zeros = {f.name: None if f.json else f.zero() for f in known.values()}
     mutable = [f for f in known.values() if f.shape in ("repeated", "map") or is_record(zeros[f.name].__class__)]
-    return _Plan(known, zeros, mutable, [f for f in known.values() if f.json], [f for f in known.values() if f.frozen])
+    simple = {f.number << 3 | _WIRE[f.type.name]: f.name for f in known.values() if _simple_type(f)}
+    json, frozen = [f for f in known.values() if f.json], [f for f in known.values() if f.frozen]
+    return _Plan(known, simple, zeros, mutable, json, frozen)
 
 
 def assemble(cls: type, values: dict[str, object], use: Use) -> object:
@@ -425,9 +458,9 @@ def _value(of: Type, raw: int | bytes, earlier: object, depth: int, use: Use) ->
 
 def records(data: bytes) -> Iterator[tuple[int, int, int | bytes, int, int]]:
     """Yields the number, wire type, value, start and end of each field."""
-    start = 0
-    while start < len(data):
-        tag, at = _varint(data, start)
+    start, size = 0, len(data)
+    while start < size:
+        tag, at = (data[start], start + 1) if data[start] < 0x80 else _varint(data, start)
         if not 0 < tag >> 3 < 2**29:
             raise ValueError(f"the message has the invalid field number {tag >> 3}")
         raw, end = _raw(data, at, tag & 7)
@@ -436,10 +469,10 @@ def records(data: bytes) -> Iterator[tuple[int, int, int | bytes, int, int]]:
 
 
 def _raw(data: bytes, at: int, wire: int) -> tuple[int | bytes, int]:
-    if wire == _VARINT:
-        return _varint(data, at)
-    if wire == _LENGTH:
-        size, at = _varint(data, at)
+    if wire == _VARINT or wire == _LENGTH:
+        size, at = (data[at], at + 1) if at < len(data) and data[at] < 0x80 else _varint(data, at)
+        if wire == _VARINT:
+            return size, at
     elif wire in (_FIXED32, _FIXED64):
         size = 4 if wire == _FIXED32 else 8
     else:

@@ -282,16 +282,16 @@ def clear_tls_errors() -> None:
     """Empties this thread's queue of OpenSSL's errors, which a handshake in the thread would do.
 
     Python can leave a broken pipe there, and then report it for every read from another connection.
-    Creating an SSLObject is a way to call ERR_clear_error. See https://github.com/python/cpython/issues/148594.
+    See https://github.com/python/cpython/issues/148594. Loading a damaged certificate is a way to call ERR_clear_error
+    that keeps the interpreter lock, so that it makes no threads switch.
     """
-    _blank_context().wrap_bio(buffer := ssl.MemoryBIO(), buffer)
+    with suppress(ssl.SSLError):
+        _blank_context().load_verify_locations(cadata=b"\0")
 
 
 @functools.cache
 def _blank_context() -> ssl.SSLContext:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False  # it never connects
-    return context
+    return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 
 
 class Openings[C: Closable]:

@@ -10,7 +10,7 @@ import threading
 import traceback
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
 
@@ -78,7 +78,8 @@ class SinkCall:
     """The request's deadline. A call in doubt is repeated after it too."""
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "_unwanted", Notice())
+        if not hasattr(self, "_unwanted"):
+            object.__setattr__(self, "_unwanted", Notice())
 
     def __reduce__(self) -> tuple[type[SinkCall], tuple[object, ...]]:
         """Lets a call be passed to another process, where no notice arrives."""
@@ -130,7 +131,7 @@ class Run:
         self._function, self._raw, self._quiet, self._loop = function, raw, quiet, loop
         self._call = _sink_call(raw)
         self._attempt = Attempt(repeatable="key_window" in raw)
-        self._scope = ExitStack()  # the attempt and the trace
+        self._end_trace: Callable[[], None] | None = None
 
     def begin(self) -> wire.Result | Future[object]:
         """Returns the result, or the future of an awaitable, which finish must get."""
@@ -144,32 +145,34 @@ class Run:
                 )
             return _not_called(f"its request {function.request.__name__}: {error}")
         try:
-            with self._scope as scope:
-                scope.enter_context(self._attempt)
-                scope.enter_context(continue_trace(self._call.traceparent))
-                reply = function.function(self._call, request)
-                if inspect.isawaitable(reply):
-                    limited = asyncio.wait_for(_contained(reply), self._call.timeout)
-                    self._attempt.loop = loop_for(self._loop)
-                    future = asyncio.run_coroutine_threadsafe(limited, self._attempt.loop)
-                    self._scope = scope.pop_all()
-                    return future
+            self._attempt.begin()
+            self._end_trace = continue_trace(self._call.traceparent)
+            reply = function.function(self._call, request)
+            if inspect.isawaitable(reply):
+                limited = asyncio.wait_for(_contained(reply), self._call.timeout)
+                self._attempt.loop = loop_for(self._loop)
+                return asyncio.run_coroutine_threadsafe(limited, self._attempt.loop)
         except BaseException as error:
+            self._leave()
             return self._raised(error)
+        self._leave()
         return self._returned(reply)
 
     def finish(self, future: Future[object]) -> wire.Result:
         """Returns the result, once the future is done or its loop is closed."""
+        self._leave()
         try:
-            with self._scope:
-                if not future.done():
-                    raise RuntimeError(
-                        "the event loop was closed while the function ran: await worker.stop_async() first"
-                    )
-                reply = future.result()
+            if not future.done():
+                raise RuntimeError("the event loop was closed while the function ran: await worker.stop_async() first")
+            reply = future.result()
         except BaseException as error:
             return self._raised(error)
         return self._returned(reply)
+
+    def _leave(self) -> None:
+        if self._end_trace:
+            self._end_trace()
+        self._attempt.end()
 
     def _returned(self, reply: object) -> wire.Result:
         try:
@@ -203,9 +206,10 @@ def _sink_call(raw: wire.Call) -> SinkCall:
     timeout, in_doubt, trace = raw["timeout"] / 1e6, raw.get("in_doubt", False), raw.get("traceparent", "")
     source, attempt = Address(**raw["source"]), raw.get("attempt", 1)
     deadline = wire.moment(raw["deadline"]) if "deadline" in raw else None
-    call = SinkCall(raw["key"], raw["tenant"], source, raw["id"], in_doubt, timeout, trace, attempt, deadline)
-    if "unwanted" in raw:
+    call = object.__new__(SinkCall)
+    if "unwanted" in raw:  # this saves the constructor a notice of its own
         object.__setattr__(call, "_unwanted", raw["unwanted"])
+    SinkCall.__init__(call, raw["key"], raw["tenant"], source, raw["id"], in_doubt, timeout, trace, attempt, deadline)
     return call
 
 

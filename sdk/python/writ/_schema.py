@@ -73,6 +73,8 @@ class Type(NamedTuple):
         return str(value)
 
     def from_text(self, text: str) -> object:
+        if text in self.members and type(self.members[0]) is str and not self.former_names:
+            return text
         if self.members:
             text = next((value for former, value in self.former_names if former == text), text)
             return next((m for m in self.members if self.to_text(m) == text), text or self.zero())

@@ -73,13 +73,12 @@ class Attempt:
         self.loop: asyncio.AbstractEventLoop | None = None
         """Where the function runs. An async one has only a loop."""
 
-    def __enter__(self) -> Attempt:
+    def begin(self) -> None:
         self.thread = threading.current_thread()
         self._token = _current.set(self)
         _running.add(self)
-        return self
 
-    def __exit__(self, *_: object) -> None:
+    def end(self) -> None:
         _running.discard(self)
         _current.reset(self._token)
 

@@ -1,8 +1,9 @@
 """Joins the traces of OpenTelemetry, if the app has imported it."""
 
+import functools
 import importlib
 import sys
-from contextlib import AbstractContextManager, ExitStack, nullcontext
+from collections.abc import Callable
 
 # Nodes use W3C's format, whichever propagators the app has chosen.
 _W3C = "opentelemetry.trace.propagation.tracecontext"
@@ -16,12 +17,10 @@ def current_traceparent() -> str | None:
     return headers.get("traceparent")
 
 
-def continue_trace(traceparent: str) -> AbstractContextManager[object]:
-    """Makes a trace the current one for a with block."""
+def continue_trace(traceparent: str) -> Callable[[], None] | None:
+    """Makes a trace the current one, and returns the function that ends that, if there is anything to end."""
     if not traceparent or "opentelemetry.trace" not in sys.modules:
-        return nullcontext()
+        return None
     context = importlib.import_module("opentelemetry.context")
     parent = importlib.import_module(_W3C).TraceContextTextMapPropagator().extract({"traceparent": traceparent})
-    block = ExitStack()
-    block.callback(context.detach, context.attach(parent))
-    return block
+    return functools.partial(context.detach, context.attach(parent))

@@ -10,7 +10,7 @@ import threading
 import time
 import traceback
 from collections.abc import Callable
-from contextlib import AbstractContextManager, ExitStack, suppress
+from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import quote, urlencode
 
@@ -57,17 +57,14 @@ class _Watchdog:
         with self._lock:
             self._set_limits()
 
-    def function(self, timeout: float) -> AbstractContextManager[object]:
-        """Counts a call, which may keep the lock until its timeout, from now until the result's with block ends."""
-        block = ExitStack()
-        block.callback(self._forget, key := object())
+    def begin_function(self, key: object, timeout: float) -> None:
+        """Counts a call, which may keep the lock until its timeout."""
         with self._lock:
             self._functions[key] = times_out = time.monotonic() + timeout
             self._patient_until = max(self._patient_until, times_out)
             self._set_limits()
-        return block
 
-    def _forget(self, key: object) -> None:
+    def end_function(self, key: object) -> None:
         with self._lock:
             if self._functions.pop(key) == self._patient_until:
                 self._patient_until = max(self._functions.values(), default=0)
@@ -216,12 +213,13 @@ class Worker:
         link.send(encode_results(results, may_skip=True, seconds=took))
 
     def _call(self, call: wire.Call, end: End) -> None:
-        counted = self._watchdog.function(call["timeout"] / 1e6)
-
         def finish(result: wire.Result) -> None:
-            with counted:
+            try:
                 end(result)
+            finally:
+                self._watchdog.end_function(end)
 
+        self._watchdog.begin_function(end, call["timeout"] / 1e6)
         self._runner.start(call, finish)
 
     def _begin_step(self) -> None:

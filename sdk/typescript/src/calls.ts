@@ -77,7 +77,9 @@ export class Calls {
       this.end(call, FULL);
       return;
     }
-    void this.run({ ...raw, unwanted: call.notice.signal }).then((result) => {
+    raw.unwanted = call.notice.signal;
+    Link.flush();
+    void this.run(raw).then((result) => {
       giveBack();
       this.end(call, result);
     });
@@ -186,7 +188,7 @@ export class Calls {
       owner.link.send(encodeFrame({ type: "ready", number: owner.number, size: replyBytes(call) }));
       return;
     }
-    owner.link.send(encodeFrame({ type: "return", return: { number: owner.number, result } }));
+    owner.link.post(encodeFrame({ type: "return", return: { number: owner.number, result } }));
     if (!call.ticket || this.bytes > MAX_KEPT_BYTES) this.forget(call);
   }
 

@@ -84,12 +84,23 @@ function wrap(name: string, value: bigint): bigint {
   return name[0] === "u" || name[0] === "f" ? BigInt.asUintN(bits, value) : BigInt.asIntN(bits, value);
 }
 
+const SMALL = 64, ASCII = /^\p{ASCII}*$/u;
+
 class Writer {
-  private buffer = new Uint8Array(64);
+  private buffer = new Uint8Array(SMALL);
   private size = 0;
 
   bytes(): Uint8Array {
-    return this.buffer.subarray(0, this.size);
+    // V8 keeps up to 64 bytes on its heap, and would have to move them out for a subarray.
+    return this.buffer.length > SMALL ? this.buffer.subarray(0, this.size) : this.buffer.slice(0, this.size);
+  }
+
+  /** Writes a string with its length. A short one in ASCII needs no encoder, which allocates outside the heap. */
+  text(value: string): void {
+    if (value.length > SMALL || !ASCII.test(value)) return this.delimited(encoder.encode(value));
+    this.reserve(1 + value.length);
+    this.buffer[this.size++] = value.length;
+    for (let i = 0; i < value.length; i++) this.buffer[this.size++] = value.charCodeAt(i);
   }
 
   raw(data: Uint8Array): void {
@@ -229,7 +240,7 @@ function putValue(out: Writer, type: ValueType, value: unknown, depth: number, p
   } else if (name === "string" && typeof value === "string") {
     if (!value.isWellFormed()) throw new TypeError("it has half of a surrogate pair, which UTF-8 cannot store");
     readText(type.text, value); // it throws for a value that could not be read back
-    out.delimited(encoder.encode(value));
+    out.text(value);
   } else if (name === "bytes" && isBytes(value)) {
     out.delimited(value);
   } else if (name === "bool" && typeof value === "boolean") {

@@ -45,7 +45,8 @@ export type RunCall = (call: RawCall, quiet?: boolean) => Promise<Result>;
 
 /** Returns the runner of a function. Its promises never fail. */
 export function runnerOf<Q extends object, R extends object>(request: Message<Q>, reply: Message<R>, body: SinkFunction<Q, R, NumberedCall>): RunCall {
-  return async ({ sink, key, tenant, source, id, message, timeout, in_doubt: inDoubt = false, traceparent = "", attempt = 1, deadline, ...rest }, quiet) => {
+  return async (raw, quiet) => {
+    const { sink, key, tenant, source, id, message, timeout, in_doubt: inDoubt = false, traceparent = "", attempt = 1, deadline } = raw;
     let decoded: Q;
     try {
       decoded = received(request, message.data ?? EMPTY);
@@ -57,12 +58,12 @@ export function runnerOf<Q extends object, R extends object>(request: Message<Q>
     }
     const timeoutMs = Math.min(Math.ceil(timeout / 1000), MAX_TIMER_MS);
     const abort = new AbortController(), timer = setTimeout(() => abort.abort(), timeoutMs);
-    const { unwanted = new AbortController().signal } = rest;
+    const { unwanted = new AbortController().signal } = raw;
     let returned = false;
     try {
       const call = { key, tenant, source, id, inDoubt, traceparent, attempt, deadline: deadline ? new Date(deadline / 1000) : undefined, signal: abort.signal, unwanted };
       const run = () => continueTrace(traceparent, () => body(call, decoded));
-      const value = await runAttempt({ timeoutMs, repeatable: rest.key_window !== undefined }, run);
+      const value = await runAttempt({ timeoutMs, repeatable: raw.key_window !== undefined }, run);
       returned = true;
       const data = marshalFor("result", reply, reply.names.size === 0 ? {} : (value as Given<R>));
       return data.length < MAX_REPLY ? { reply: data } : { reply: data.slice(0, MAX_REPLY), reply_size: data.length };

@@ -1,6 +1,6 @@
 /** The frames of the worker protocol. */
 import { amounts } from "./checks.js";
-import type { Socket } from "./node.js";
+import { type Modules, type Socket, load } from "./node.js";
 import { EMPTY, type RawCall, type Result, type Task } from "./protocol.js";
 import { concat } from "./values.js";
 
@@ -24,8 +24,10 @@ export interface Frame {
 
 const MAX_FRAME = 32 << 20, MAX_HEADER = 4 << 20, MAX_COMMAS = 1 << 18;
 const SPANS = new Set(["data", "state", "key", "from", "to", "body"]);
+const SIZES_BYTES = 8;
 
-const encoder = new TextEncoder(), decoder = new TextDecoder();
+const decoder = new TextDecoder();
+let buffers: Modules["buffer"]["Buffer"] | undefined;
 
 /** Replaces each offset and length in a header with its bytes. A reviver would make JSON.parse several times slower. */
 function resolveSpans(fields: Record<string, unknown>, data: Uint8Array): void {
@@ -41,6 +43,21 @@ function resolveSpans(fields: Record<string, unknown>, data: Uint8Array): void {
   }
 }
 
+/** Is the reverse of resolveSpans, and returns a copy. A replacer would make JSON.stringify several times slower. */
+function withSpans(value: unknown, data: { parts: Uint8Array[]; size: number }): unknown {
+  if (typeof value !== "object" || value === null) return value;
+  if (value instanceof Uint8Array) {
+    data.parts.push(value);
+    data.size += value.length;
+    return [data.size - value.length, value.length];
+  }
+  if (Array.isArray(value)) return value.map((item) => withSpans(item, data));
+  if ("toJSON" in value) return value;
+  const copy: Record<string, unknown> = { ...value };
+  for (const name of Object.keys(copy)) if (typeof copy[name] === "object") copy[name] = withSpans(copy[name], data);
+  return copy;
+}
+
 function commasOutsideStrings(json: string): number {
   let commas = 0;
   for (let i = 0, quoted = false; i < json.length; i++) {
@@ -53,21 +70,19 @@ function commasOutsideStrings(json: string): number {
 
 /** Returns the bytes of a frame. It throws if a node would refuse them. */
 export function encodeFrame(frame: object): Uint8Array {
-  const payloads: Uint8Array[] = [];
-  let size = 0;
-  const text = JSON.stringify(frame, (_, value: unknown) => {
-    if (!(value instanceof Uint8Array)) return value;
-    payloads.push(value);
-    size += value.length;
-    return [size - value.length, value.length];
-  });
-  const header = encoder.encode(text);
-  if (header.length > MAX_HEADER || header.length + size > MAX_FRAME) throw new RangeError("it exceeds the limit of a frame, which is 32 MiB, and 4 MiB for its header");
+  const Buffer = (buffers ??= load("buffer").Buffer), data = { parts: [] as Uint8Array[], size: 0 };
+  const text = JSON.stringify(withSpans(frame, data)), headerSize = Buffer.byteLength(text);
+  if (headerSize > MAX_HEADER || headerSize + data.size > MAX_FRAME) throw new RangeError("it exceeds the limit of a frame, which is 32 MiB, and 4 MiB for its header");
   if (text.length > MAX_COMMAS && commasOutsideStrings(text) > MAX_COMMAS) throw new RangeError(`it exceeds the limit of a frame, which is ${MAX_COMMAS} values`);
-  const sizes = new DataView(new ArrayBuffer(8));
-  sizes.setUint32(0, header.length);
-  sizes.setUint32(4, size);
-  return concat([new Uint8Array(sizes.buffer), header, ...payloads]);
+  const bytes = Buffer.allocUnsafe(SIZES_BYTES + headerSize + data.size); // unlike a Uint8Array, a small one comes from a pool
+  bytes.writeUInt32BE(headerSize, 0);
+  bytes.writeUInt32BE(data.size, 4);
+  let at = SIZES_BYTES + bytes.write(text, SIZES_BYTES);
+  for (const part of data.parts) {
+    bytes.set(part, at);
+    at += part.length;
+  }
+  return bytes;
 }
 
 /** Returns a frame of results. If they do not fit, it has only the first, which fails if it alone does not. */
@@ -90,6 +105,8 @@ export function encodeResults(results: Result[][], maySkip = false, milliseconds
 
 /** Reads frames from one stream, and writes them to another. */
 export class Link {
+  /** The links that hold posted frames. */
+  private static readonly holding = new Set<Link>();
   private chunks: Uint8Array[];
   private size: number;
   private readonly reported = new Map<string, string>(); // by type
@@ -99,7 +116,7 @@ export class Link {
   constructor(input: Socket, private readonly output: Socket, head = EMPTY) {
     [this.chunks, this.size] = [[new Uint8Array(head)], head.length];
     input.on("data", (chunk) => {
-      this.chunks.push(chunk);
+      this.chunks.push(new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.length)); // the methods of a Buffer differ
       this.size += chunk.length;
       this.wake?.();
     });
@@ -114,7 +131,13 @@ export class Link {
     return this.reported.has("leave");
   }
 
+  /** Writes the posted frames of all links. Call it before any of the program's code, which may block. */
+  static flush(this: void): void {
+    for (const link of Link.holding) link.release();
+  }
+
   close(): void {
+    this.release();
     this.output.destroy();
   }
 
@@ -126,27 +149,46 @@ export class Link {
   }
 
   async receive<F = Frame>(): Promise<F> {
-    const prefix = await this.read(8);
-    const sizes = new DataView(prefix.buffer, prefix.byteOffset);
-    const headerSize = sizes.getUint32(0), size = headerSize + sizes.getUint32(4);
+    if (this.size < SIZES_BYTES) await this.fill(SIZES_BYTES);
+    const sizes = this.take(SIZES_BYTES), headerSize = uint32At(sizes, 0), size = headerSize + uint32At(sizes, 4);
     if (size > MAX_FRAME) throw new Error("the node sent an oversized frame");
-    const frame = await this.read(size);
-    const header = JSON.parse(decoder.decode(frame.subarray(0, headerSize))) as Record<string, unknown>;
-    resolveSpans(header, frame.subarray(headerSize));
+    if (this.size < size) await this.fill(size);
+    const header = JSON.parse(decoder.decode(this.take(headerSize))) as Record<string, unknown>;
+    resolveSpans(header, this.take(size - headerSize));
     return header as F;
   }
 
   send(frame: Uint8Array, flushed?: () => void): void {
     this.output.write(frame, flushed);
+    this.release();
   }
 
-  private async read(size: number): Promise<Uint8Array> {
+  /** Is like send, but lets the frames of one turn of the event loop share a system call, which also wakes the node only once. */
+  post(frame: Uint8Array): void {
+    if (Link.holding.size === 0) load("timers").setImmediate(Link.flush);
+    if (!Link.holding.has(this)) this.output.cork();
+    Link.holding.add(this);
+    this.output.write(frame);
+  }
+
+  private release(): void {
+    if (Link.holding.delete(this)) this.output.uncork();
+  }
+
+  private async fill(size: number): Promise<void> {
     while (this.size < size) {
       if (this.failure) throw this.failure;
       await new Promise<void>((resolve) => (this.wake = resolve));
     }
+  }
+
+  private take(size: number): Uint8Array {
+    if (size === 0) return EMPTY;
     const all = concat(this.chunks);
-    [this.chunks, this.size] = [[all.subarray(size)], this.size - size];
+    this.size -= size;
+    this.chunks = this.size > 0 ? [all.subarray(size)] : [];
     return all.subarray(0, size);
   }
 }
+
+const uint32At = (bytes: Uint8Array, at: number) => new DataView(bytes.buffer, bytes.byteOffset).getUint32(at);

@@ -19,6 +19,8 @@ export interface Socket extends Emitter<{
   unref(): void;
   readonly bytesRead: number;
   write(data: Uint8Array, flushed?: () => void): void;
+  cork(): void;
+  uncork(): void;
   setNoDelay(on: boolean): void;
   setTimeout(ms: number): void;
   destroy(error?: Error): void;
@@ -98,8 +100,15 @@ export interface AsyncStore<T> {
   getStore(): T | undefined;
 }
 
+interface Buffer extends Uint8Array {
+  write(text: string, at: number): number;
+  writeUInt32BE(value: number, at: number): void;
+}
+
 export interface Modules {
   async_hooks: { AsyncLocalStorage: new <T>() => AsyncStore<T> };
+  buffer: { Buffer: { byteLength(text: string): number; allocUnsafe(size: number): Buffer } };
+  timers: { setImmediate(run: () => void): void };
   http: Http;
   https: Http;
   net: { isIP(host: string): number; connect(options: object): Socket };

@@ -123,7 +123,7 @@ export class Worker {
 
   private runsLongCall(): boolean {
     const now = performance.now();
-    return [...this.calls].some(({ longFrom }) => longFrom <= now);
+    return this.calls.values().some(({ longFrom }) => longFrom <= now);
   }
 
   /**
@@ -131,6 +131,7 @@ export class Worker {
    * call. Under a debugger suspects are not announced, because the node would take a breakpoint for an endless loop.
    */
   private async work({ tasks = [], may_skip: maySkip, announce }: Frame, link: Link): Promise<Uint8Array> {
+    Link.flush();
     const { debugging } = this.watchdog, suspect = announce && !debugging;
     const limit = suspect || (!debugging && this.runsLongCall()) ? this.limit : undefined;
     if (suspect) await new Promise<void>((flushed) => link.send(encodeFrame({ type: "started" }), flushed));

@@ -8,7 +8,7 @@ import subprocess
 import sys
 import threading
 import time
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from unittest.mock import Mock
 
 import writ
@@ -16,6 +16,15 @@ from writ import _worker
 
 TOO_LONG = 3
 keep_lock = ctypes.PyDLL(None).sleep
+
+
+@contextmanager
+def function(worker, timeout):
+    worker._watchdog.begin_function(key := object(), timeout)
+    try:
+        yield
+    finally:
+        worker._watchdog.end_function(key)
 
 
 def handle(worker, handler):
@@ -51,17 +60,17 @@ def paused_after_handler(worker):
 def function_computes(worker):
     _worker._CALL_GRACE = 0
     handle(worker, lambda: None)
-    with worker._watchdog.function(600):
+    with function(worker, 600):
         keep_lock(TOO_LONG)
 
 
 def handler_blocks_beside_function(worker):
-    with worker._watchdog.function(600):
+    with function(worker, 600):
         handle(worker, lambda: time.sleep(TOO_LONG))
 
 
 def handler_computes_beside_function(worker):
-    with worker._watchdog.function(0):
+    with function(worker, 0):
         handle(worker, lambda: keep_lock(TOO_LONG))
 
 
@@ -76,31 +85,31 @@ def handler_keeps_lock_without_child(worker):
 
 def handler_keeps_lock_beyond_grace(worker):
     _worker._CALL_GRACE = 0.5
-    with worker._watchdog.function(0):
+    with function(worker, 0):
         handler_keeps_lock(worker)
 
 
 def handler_blocks_beyond_grace(worker):
     _worker._CALL_GRACE = 0.5
-    with worker._watchdog.function(600):
+    with function(worker, 600):
         handle(worker, lambda: time.sleep(600))
 
 
 def handler_keeps_lock_beside_long_function(worker):
     _worker._CALL_GRACE = 0.5
-    with worker._watchdog.function(600):
+    with function(worker, 600):
         handler_keeps_lock(worker)
 
 
 def function_keeps_lock_beyond_timeout(worker):
     _worker._CALL_GRACE = 0.5
-    with worker._watchdog.function(1):
+    with function(worker, 1):
         keep_lock(600)
 
 
 def function_computes_during_handler(worker):
     _worker._CALL_GRACE = 0
-    with worker._watchdog.function(600):
+    with function(worker, 600):
         handle(worker, threading.Thread(target=keep_lock, args=(TOO_LONG,)).start)
 
 
