@@ -56,7 +56,7 @@ export interface Agent {
   createConnection(options: object, done: (error: Error | null, socket?: Socket) => void): void;
 }
 
-interface RequestOptions {
+interface RequestOptions extends TlsOptions {
   method?: string;
   host?: string;
   port?: number;

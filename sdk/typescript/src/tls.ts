@@ -108,8 +108,8 @@ class Pool {
   send({ method, path, headers, body, connection }: Outgoing, attempt: Attempt): Promise<Answer> {
     return new Promise((resolve, reject) => {
       const agent = connection === "any" ? this.shared : this.unshared, { host, port } = this;
-      // Some firewalls refuse a request without a User-Agent.
-      const request = this.http.request({ agent, host, port, method, path: this.prefix + path, headers: { ...headers, "User-Agent": "node" } });
+      // Some firewalls refuse a request without a User-Agent. Another runtime may connect without the agent, and so needs the certificates here.
+      const request = this.http.request({ agent, host, port, method, path: this.prefix + path, headers: { ...headers, "User-Agent": "node" }, ...this.tls });
       let state: "connecting" | "sent" | "answered" | "ended" = "connecting", peer: string | undefined;
       attempt.cancel = () => {
         if (state === "connecting") reject(failure("no connection in time", "UND_ERR_CONNECT_TIMEOUT"));
