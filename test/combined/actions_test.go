@@ -40,6 +40,7 @@ func allActions() []action {
 		{"drain a node", 1, 3, drain},
 		{"hand over long calls", 2, 1, handOverCalls},
 		{"move the ledger of late calls", 2, 3, moveLedger},
+		{"hang functions", 1, 1, hangFunctions},
 		{"pause delivery", 2, 1, pauseDelivery},
 		{"run a job", 3, 1, runJob},
 		{"back up", 1, 1, backUp},

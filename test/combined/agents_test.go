@@ -331,12 +331,7 @@ func (g *agents) checkNotListed(p *prompt) {
 
 // repair replays what the app's removal has parked, and settles unknown calls as failed, because they are harmless.
 func (g *agents) repair(w *world, lanes []*nodev1.LaneInfo) {
-	for _, kind := range []string{modelSink, expertSink, string(agentKind)} {
-		own := slices.DeleteFunc(slices.Clone(lanes), func(l *nodev1.LaneInfo) bool { return l.GetDestination().GetKind() != kind })
-		if stuckFor(own, "") && (!w.application.app.removedAt.IsZero() || w.restores() > 0) {
-			w.writ("lanes", "replay", "--destination", kind, "--yes")
-		}
-	}
+	w.replayAfterRemoval(lanes, modelSink, expertSink, string(agentKind))
 	g.settleOpinions(lanes)
 	if stuckFor(lanes, "settle "+modelSink) {
 		calls, _ := list[sinkv1.Call](w, "sinks", "settle", modelSink) // the next repair lists them again

@@ -103,7 +103,7 @@ func (w *world) writeFile(name, content string) string {
 func (w *world) writeCredentials() {
 	options := secured.Options{
 		Operator: random(w.seed, "operator").IntN(2) == 0,
-		Kinds:    []string{string(agentKind), modelSink, expertSink, string(noticeKind), hookSink, sinkName, sourceName, string(totalKind)},
+		Kinds:    []string{string(agentKind), modelSink, expertSink, string(noticeKind), hookSink, string(scanKind), scannerSink, sinkName, sourceName, string(totalKind)},
 		Tenants:  []string{scheduleTenant, limitedTenant},
 		Tokens: map[string]secured.Entry{
 			"the-token-of-a-small-tenant": {Tenant: limitedTenant, Limits: map[string]int{"in_flight": 4}},

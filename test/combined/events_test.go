@@ -45,6 +45,7 @@ const (
 	callGivenUp        = "a call is given up"
 	functionStopped    = "a function is stopped"
 	functionTakenOver  = "a function is taken over"
+	concurrencyUsedUp  = "hung functions have used up a concurrency"
 	directCallPassedOn = "a direct attempt is passed on"
 	lateReplyTaken     = "a late reply ends a call that was passed on"
 	ledgerMoved        = "a late reply has followed its ledger"
@@ -63,7 +64,7 @@ func rareEvents() []string {
 	events := []string{
 		functionTakenOver, keyExpired, keyCancelled, deadlinePassed, entityExpired, entityRepaired, laneParked, laneReopened, sinkLaneChecked, ledgerChecked,
 		callSettled, journalTrimmed, jobChecked, appRolledBack, deployRefused, explainedWaiting, lateWorkListed, recoveryLostEvents,
-		requestHeldBack, orphanReleased, directCallPassedOn, lateReplyTaken, ledgerMoved,
+		requestHeldBack, orphanReleased, directCallPassedOn, lateReplyTaken, ledgerMoved, concurrencyUsedUp,
 		keyReused, snapshotInstalled, requestExpired, sagaCompleted, sagaUndone, sagaContinued, sagaRetried, childUndone, sagaKeyRefused, callLeftNoLane,
 		replicaReturned, replicaReplaced, longCallChecked, largeMessagePassed, replyTooLarge, functionStopped, callGivenUp,
 		timelineRemoved, oldTimelineRemoved, batchedExecuted,

@@ -22,6 +22,7 @@ func allFeatures(a *application) []feature {
 		newSagas(a.w),     // generated sagas, with requests to entities and to a sink
 		a.agents,          // long calls, large messages and stopped functions
 		a.notices,         // a sink with many receivers, which gives calls up
+		a.scans,           // functions that hang for good
 		visits{},          // the removal of finished sagas, and raising the format
 		drafts{},          // refused deploys
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -101,12 +100,7 @@ func (n *notices) clients(w *world) []func(*user) {
 
 // repair replays what the app's removal has parked. No other call may wait for an operator.
 func (*notices) repair(w *world, lanes []*nodev1.LaneInfo) {
-	for _, kind := range []string{hookSink, string(noticeKind)} {
-		own := slices.DeleteFunc(slices.Clone(lanes), func(l *nodev1.LaneInfo) bool { return l.GetDestination().GetKind() != kind })
-		if stuckFor(own, "") && (!w.application.app.removedAt.IsZero() || w.restores() > 0) {
-			w.writ("lanes", "replay", "--destination", kind, "--yes")
-		}
-	}
+	w.replayAfterRemoval(lanes, hookSink, string(noticeKind))
 }
 
 func (n *notices) check(w *world) error {

@@ -183,6 +183,7 @@ func (a *application) workerApp(r release) worker.App {
 	}
 	a.agents.addTo(&app)
 	a.notices.addTo(&app)
+	a.scans.addTo(&app)
 	return app
 }
 
@@ -301,6 +302,16 @@ func (a *application) repairRemoval(lanes []*nodev1.LaneInfo) {
 	for _, k := range a.all {
 		if reason := fmt.Sprintf("the kind %q is not defined", k.name); k.inWorker && stuckFor(lanes, reason) {
 			a.w.writ("lanes", "replay", "--destination", k.name, "--reason", reason, "--yes")
+		}
+	}
+}
+
+// replayAfterRemoval replays the parked lanes to the given kinds and sinks of the app, if it has been removed or restored.
+func (w *world) replayAfterRemoval(lanes []*nodev1.LaneInfo, destinations ...string) {
+	for _, kind := range destinations {
+		own := slices.DeleteFunc(slices.Clone(lanes), func(l *nodev1.LaneInfo) bool { return l.GetDestination().GetKind() != kind })
+		if stuckFor(own, "") && (!w.application.app.removedAt.IsZero() || w.restores() > 0) {
+			w.writ("lanes", "replay", "--destination", kind, "--yes")
 		}
 	}
 }

@@ -41,6 +41,7 @@ type application struct {
 	processor     *processor
 	agents        *agents
 	notices       *notices
+	scans         *scans
 	app           app
 	jobs          []*job
 	webhookFailed bool
@@ -65,6 +66,7 @@ func newApplication(w *world) *application {
 	}
 	a.processor = newProcessor(a)
 	a.agents = &agents{w: w}
+	a.scans = &scans{w: w}
 	a.notices = &notices{received: map[string]bool{}}
 	return a
 }
