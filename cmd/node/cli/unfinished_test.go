@@ -79,8 +79,11 @@ func TestUnfinishedReply(t *testing.T) {
 	writ("sources", "retry", "shop", "1", "--repeat-unknown", "--dry-run").says(t, 0, "would retry 1 problem")
 	writ("sources", "retry", "shop", "2", "--dry-run").says(t, 1, "has no problem 2")
 	expectBegun(1)
-	writ("sources", "retry", "shop", "1", "--repeat-unknown").says(t, 1, "may have taken effect")
-	expectBegun(1)
+	for range 2 {
+		writ("sources", "retry", "shop", "1", "--repeat-unknown").says(t, 1, "may have taken effect")
+		expectBegun(1)
+	}
+	writ("entities", "show", "--kind", "stubborn", "--id", "c").says(t, 0, "Act (retry 1)", "Act (retry 2)")
 
 	writ(append(send, nobody(t))...).says(t, 1, "the webhook was not sent")
 }

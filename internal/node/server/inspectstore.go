@@ -81,6 +81,9 @@ func keyNames(def *model.Definition, req *nodev1.InspectRequest) []string {
 			names[i] = h.KeyName
 		}
 	}
+	for _, name := range names { // a record of a topic or a table has a key only if it was retried
+		names = append(names, model.Retry{Command: name}.Type(1))
+	}
 	return names
 }
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"writ/base/format"
 	"writ/base/model"
 	"writ/base/record"
 	"writ/base/syncutil"
@@ -169,6 +170,7 @@ func (s *Sources) retry(ctx context.Context, d *definition, p *sourcev1.Problem)
 	id := string(p.GetOriginal().GetWebhookId())
 	if id == "" {
 		retried.Command, retried.Problem = d.convert(record, s.cfg.Limits)
+		s.showInHistory(retried.GetCommand(), d.intake.ID+":"+record.Name)
 		return s.submit(ctx, d.intake, retried, nil)
 	}
 	// Submit the webhook's command under its original idempotency key, so that a later retry by the sender is
@@ -191,9 +193,18 @@ func (s *Sources) retry(ctx context.Context, d *definition, p *sourcev1.Problem)
 		// intake send the command in an event instead, because events are not checked against idempotency
 		// keys.
 		retried.Command = h.command
+		s.showInHistory(h.command, h.key)
 		return s.submit(ctx, d.intake, retried, nil)
 	}
 	return s.submit(ctx, d.intake, h.report, nil)
+}
+
+// showInHistory has the entity store the outcome of a retried command under a key. The command may be nil. It travels
+// in an event, which otherwise leaves no trace in the entity's history.
+func (s *Sources) showInHistory(c *sourcev1.Command, key string) {
+	if c != nil && s.cfg.Meta().GetActiveFormat() >= format.ShownRetries {
+		c.HistoryKey = short(key)
+	}
 }
 
 // Forget deletes problems and their records.

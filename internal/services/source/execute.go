@@ -55,6 +55,9 @@ func execute(def *model.Definition, c *model.Run, state, event proto.Message) er
 	if err == nil {
 		err = c.Try(h, state, command)
 	}
+	if key := carried.GetHistoryKey(); err == nil && key != "" {
+		c.SetRetry(model.Retry{Command: h.KeyName, Key: key})
+	}
 	intake := model.To(intakeKind, c.Source().ID)
 	switch rejection, isRejection := errors.AsType[*model.Rejection](err); {
 	case len(model.Fields(err)) > 0:

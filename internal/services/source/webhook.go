@@ -145,8 +145,9 @@ type hook struct {
 	// source ignores the webhook.
 	answer  *writv1.SubmitResponse
 	refusal error
-	// command is nil unless the webhook could be read.
+	// command is nil unless the webhook could be read. key is its idempotency key.
 	command *sourcev1.Command
+	key     string
 	report  *sourcev1.Report
 }
 
@@ -178,7 +179,7 @@ func (s *Sources) storedWebhook(id string, record connectors.Record) *sourcev1.R
 func (s *Sources) deliver(ctx context.Context, d *definition, id string, record connectors.Record, noWait bool) (*hook, error) {
 	t, err := s.translate(d, record)
 	key, original := webhookKey(d.intake.ID, id, t.key), s.storedWebhook(id, record)
-	h := &hook{report: &sourcev1.Report{Retention: d.retention, Outcome: sourcev1.Report_IGNORED, Identity: webhookIdentity(id), Key: t.scopedKey(key)}}
+	h := &hook{key: key, report: &sourcev1.Report{Retention: d.retention, Outcome: sourcev1.Report_IGNORED, Identity: webhookIdentity(id), Key: t.scopedKey(key)}}
 	if err == nil && t.route == nil {
 		return h, nil
 	}

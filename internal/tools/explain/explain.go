@@ -61,6 +61,10 @@ func Gather(ctx context.Context, admin nodev1.AdminServiceClient, q Question) (*
 	first.Text = fmt.Sprintf("Shard %d, led by %s.", seen.GetShard(), seen.GetLeader())
 	switch {
 	case q.Key != "":
+		x.where(ref, seen)
+		if seen, err = x.latestRetry(ctx, ref, q.Key, seen); err != nil {
+			return nil, fmt.Errorf("inspect %s: %w", adminclient.NameOf(ref), err)
+		}
 		x.findSagas(ctx, ref, &nodev1.ListSagasRequest{Command: cmp.Or(seen.GetKey().GetKey().GetCommandType(), q.Command), Key: []byte(q.Key)})
 		x.key(ctx, ref, q.Key, seen)
 		first = commandHop(q.Key, seen, x.decision, first)
@@ -133,10 +137,33 @@ func ExternalIDHint(key string) string {
 	return fmt.Sprintf(`--key means the key of a command. If a sink's receiver has got this one, run "writ sagas show --external-id %s".`, adminclient.ShellWord(key))
 }
 
+// latestRetry returns what is stored about an operator's latest retry of a rejected record, and adds the outcomes before
+// it. If the key has had no retry, it returns seen.
+func (x *explainer) latestRetry(ctx context.Context, ref *recordv1.Ref, key string, seen *nodev1.InspectResponse) (*nodev1.InspectResponse, error) {
+	retry := model.RetryOf(seen.GetKey().GetKey().GetCommandType(), key)
+	for n := 1; seen.GetKey().GetOutcome().GetDecision() == recordv1.Outcome_REJECTED; n++ {
+		next, err := x.admin.Inspect(ctx, &nodev1.InspectRequest{Entity: ref, CommandType: retry.Type(n), Key: []byte(key)})
+		if err != nil || next.GetKey() == nil && next.GetPending() == nil {
+			return seen, err
+		}
+		k, outcome := seen.GetKey().GetKey(), seen.GetKey().GetOutcome()
+		if next.GetPending() == nil && next.GetKey().GetOutcome().GetVersion() <= outcome.GetVersion() {
+			continue // the question is about a later retry
+		}
+		how := "was rejected"
+		if model.Unfinished(outcome.GetReason()) {
+			how = "may have taken effect, and ended without a result"
+		}
+		x.found.add("Key %q: %s was accepted %s, and %s: %s. An operator has retried its record since.", key, k.GetCommandType(),
+			ago(k.GetAcceptedAt()), how, refusalText(&recordv1.Refusal{Reason: outcome.GetReason(), Message: outcome.GetMessage()}))
+		seen = next
+	}
+	return seen, nil
+}
+
 // key adds what happened to the command that was sent to the entity ref with the given idempotency key, and
 // to the events that the command emitted.
 func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen *nodev1.InspectResponse) {
-	x.where(ref, seen)
 	k, outcome := seen.GetKey().GetKey(), seen.GetKey().GetOutcome()
 	if timer := seen.GetPending(); timer != nil {
 		k, outcome = timer.GetReply().GetKey(), timer.GetReply().GetOutcome()
