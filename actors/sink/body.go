@@ -3,6 +3,7 @@ package sink
 import (
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/sink/callstate"
 	"writ/connectors"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -16,22 +17,22 @@ const maxBodies = 64 << 10
 // attempt, because a deploy may have renamed or removed fields since then. However, if the call was refused
 // and certainly had no effect, the body is encoded again, because a deploy may have fixed the cause of the
 // refusal.
-func (k *sink) eventOf(call *sinkv1.Call, row *recordv1.Row) (connectors.Event, error) {
-	if call.GetState() == sinkv1.Call_REFUSED && !call.GetInDoubt() {
+func (k *sink) eventOf(call *callstate.Call, row *recordv1.Row) (connectors.Event, error) {
+	if call.Stage() == callstate.Refused {
 		call.Body = nil
 	}
-	if len(call.GetBody()) == 0 {
+	if len(call.Body) == 0 {
 		return k.event(row, new(bool))
 	}
 	e := k.envelope(row)
-	e.Body = call.GetBody()
+	e.Body = call.Body
 	return e, nil
 }
 
 // keepBody stores the body of a call's first attempt, if the ledger has space for it. It does not store the
 // body of a sinkv1.Request event, because the outbox already holds those exact bytes.
-func (d draft) keepBody(call *sinkv1.Call, e *connectors.Event) {
-	if len(call.GetBody()) > 0 || e.Type == string(proto.MessageName((*sinkv1.Request)(nil))) {
+func (d draft) keepBody(call *callstate.Call, e *connectors.Event) {
+	if len(call.Body) > 0 || e.Type == string(proto.MessageName((*sinkv1.Request)(nil))) {
 		return
 	}
 	size := len(e.Body)

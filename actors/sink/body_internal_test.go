@@ -4,25 +4,26 @@ import (
 	"testing"
 	"time"
 
+	"writ/actors/sink/callstate"
 	"writ/base/format"
 	"writ/connectors"
-	sinkv1 "writ/proto/writ/sink/v1"
 )
 
 func TestBodiesAreBounded(t *testing.T) {
 	t.Parallel()
 	d, e := edit(nil), &connectors.Event{Body: make([]byte, maxBodies/2+1)}
-	first, second := &sinkv1.Call{SourceId: "a"}, &sinkv1.Call{SourceId: "b"}
+	first, second := &callstate.Call{SourceID: "a"}, &callstate.Call{SourceID: "b"}
 	d.keepBody(first, e)
 	d.keep(first)
 	d.keepBody(second, e)
-	if first.GetBody() == nil || second.GetBody() != nil {
-		t.Errorf("kept %d and %d bytes", len(first.GetBody()), len(second.GetBody()))
+	if first.Body == nil || second.Body != nil {
+		t.Errorf("kept %d and %d bytes", len(first.Body), len(second.Body))
 	}
-	d.end(first, sinkv1.Call_TAKEN)
+	first.Move(callstate.Accept)
+	d.end(first)
 	d.keepBody(second, e)
-	if first.GetBody() != nil || second.GetBody() == nil {
-		t.Errorf("after the first call has ended: %d and %d bytes", len(first.GetBody()), len(second.GetBody()))
+	if first.Body != nil || second.Body == nil {
+		t.Errorf("after the first call has ended: %d and %d bytes", len(first.Body), len(second.Body))
 	}
 }
 

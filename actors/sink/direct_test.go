@@ -40,7 +40,7 @@ func TestWhatEndsTheWaitForAWorker(t *testing.T) {
 			k.runner = unservedRunner{pool}
 			rows[0].Deadline = time.Now().Add(time.Second).UnixNano()
 			step := s.Next(Lane{Rows: rows, Turn: s.Next(Lane{Rows: rows}).Turn})
-			if step.Ledger != nil || !LacksWorker(step.Trouble) || pool.Failures()[remote.Failure{App: "app", Reason: remote.NoWorker}] != 1 {
+			if step.Ledger != nil || !ProgressOf(step.Trouble).LacksWorker || pool.Failures()[remote.Failure{App: "app", Reason: remote.NoWorker}] != 1 {
 				t.Fatalf("the step is %+v, and the failures are %v", step, pool.Failures())
 			}
 			if !expires {

@@ -11,7 +11,7 @@
 //   - If the receiver remembers idempotency keys only for a limited time, the ledger records the call as in
 //     doubt before it is sent. A call in doubt is repeated only while the receiver still knows its key.
 //
-// The life of a call is the state machine in life.go. A saga's entity can make a call's first attempt itself, by the
+// The life of a call is the state machine of package callstate, which life.go drives. A saga's entity can make a call's first attempt itself, by the
 // same rules: see direct.go.
 //
 // Each node also keeps some state in memory: the limiter applies the operator's limits, the

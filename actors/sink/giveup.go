@@ -6,10 +6,9 @@ import (
 	"time"
 
 	"writ/actors/apps/remote"
-	"writ/base/model"
+	"writ/actors/sink/callstate"
 	"writ/connectors"
 	recordv1 "writ/proto/writ/record/v1"
-	sinkv1 "writ/proto/writ/sink/v1"
 )
 
 // This file ends the calls of a sink with "give_up_after", which would otherwise be retried for ever or wait for an operator.
@@ -24,13 +23,13 @@ func (k *sink) givesUp(row *recordv1.Row) bool {
 
 // hasGivenUp reports whether a call has had its last attempt, which is the first one at or after the limit. The time
 // alone does not suffice, because the sink may have been paused or without a worker.
-func (k *sink) hasGivenUp(call *sinkv1.Call, row *recordv1.Row) bool {
-	return k.givesUp(row) && call.GetBeganAt() != 0 && time.Duration(call.GetLastAt()-call.GetBeganAt()) >= k.promise.GiveUpAfter
+func (k *sink) hasGivenUp(call *callstate.Call, row *recordv1.Row) bool {
+	return k.givesUp(row) && call.BeganAt != 0 && time.Duration(call.LastAt-call.BeganAt) >= k.promise.GiveUpAfter
 }
 
 // isBeyondLimit reports whether the call is due for its last attempt.
 func (c *pendingCall) isBeyondLimit(now int64) bool {
-	began := c.call.GetBeganAt()
+	began := c.call.BeganAt
 	return c.sink.givesUp(c.Rows[0]) && began != 0 && time.Duration(now-began) >= c.sink.promise.GiveUpAfter
 }
 
@@ -40,30 +39,29 @@ func (c *pendingCall) holdGivingUp() error {
 	case c.sink.stored.GetPaused():
 		return c.paused()
 	case errors.Is(err, remote.ErrNoWorker):
-		return c.delay(time.Second, err.Error()).With(model.WaitsFor, model.WaitsForWorker)
+		return Progress{LacksWorker: true}.addTo(c.delay(time.Second, err.Error()))
 	}
 	return nil
 }
 
 // giveUp returns the step that ends a call after its last attempt.
 func (c *pendingCall) giveUp() Step {
-	if c.stage() != waiting {
+	if !c.hadNoEffect() {
 		return c.sink.unknown(c.draft, c.call, "its sink has given it up") // which answerUnknown replaces
 	}
 	if err := c.holdGivingUp(); err != nil {
 		return Step{Trouble: err}
 	}
-	c.call.Expired, c.call.Settled = true, false
 	c.sink.countGivenUp(false)
-	return c.answer(sinkv1.Call_REFUSED)
+	return c.answer(callstate.Expire)
 }
 
 // endUnknown returns the step that ends a call in doubt, in place of parking it.
-func (k *sink) endUnknown(d draft, call *sinkv1.Call, row *recordv1.Row) Step {
+func (k *sink) endUnknown(d draft, call *callstate.Call, row *recordv1.Row) Step {
 	answer := k.cfg.answer(row, call, nil)
 	if answer != nil {
 		answer.Unknown, answer.Reason = true, givenUpReason
-		answer.Message = "the call may have taken effect; its last error was: " + call.GetReason()
+		answer.Message = "the call may have taken effect; its last error was: " + call.Reason
 	}
 	k.countGivenUp(true)
 	return drop(d, call, Mark{row, answer})

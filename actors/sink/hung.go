@@ -4,14 +4,12 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"time"
 
+	"writ/actors/sink/callstate"
 	"writ/base/problem"
-	"writ/base/record"
 	"writ/base/workerproto"
 	recordv1 "writ/proto/writ/record/v1"
-	sinkv1 "writ/proto/writ/sink/v1"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -57,7 +55,7 @@ func (o *overdueCalls) running(row *recordv1.Row) (n int) {
 // stillRunning returns how many of the call's attempts are known to run: overdue ones, and orphans.
 func (c *pendingCall) stillRunning() int {
 	n := c.set.overdue.running(c.Rows[0])
-	if c.call.GetAttempts() == 0 {
+	if c.call.Attempts == 0 {
 		return n
 	}
 	for _, o := range c.orphans() {
@@ -104,9 +102,8 @@ func (c *pendingCall) holdRepetition(running int) error {
 // it. A takeover then finds out whether it still has its place.
 func (c *pendingCall) mayHangElsewhere() bool {
 	call, row := c.call, c.Rows[0]
-	timedOut := call.GetState() == sinkv1.Call_OPEN && strings.HasPrefix(call.GetReason(), record.NotReturned)
-	repeats := c.sink.promise.KeyWindow > 0 && !call.GetGivenUp() && !IsGivenUp(row)
-	return timedOut && repeats && c.set.overdue.running(row) == 0 && c.demand().IsLimited()
+	repeats := c.sink.promise.KeyWindow > 0 && !call.GivenUp() && !IsGivenUp(row)
+	return call.Stage() == callstate.Overdue && repeats && c.set.overdue.running(row) == 0 && c.demand().IsLimited()
 }
 
 // hung lists the sinks whose functions keep places of a limit long after their timeout. The caller holds mu.

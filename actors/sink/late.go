@@ -7,10 +7,10 @@ import (
 	"sync"
 	"time"
 
+	"writ/actors/sink/callstate"
 	"writ/base/syncutil"
 	"writ/connectors"
 	recordv1 "writ/proto/writ/record/v1"
-	sinkv1 "writ/proto/writ/sink/v1"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -76,12 +76,12 @@ func (s *Set) watch(a *Attempt, reply <-chan connectors.Result) {
 	}
 	c := o.calls[name]
 	if c == nil {
-		c = &overdueCall{id: a.call.GetEventId(), attempts: 1, first: time.Now()}
+		c = &overdueCall{id: a.call.EventID, attempts: 1, first: time.Now()}
 		o.calls[name] = c
 	}
 	c.running = append(c.running, a)
 	c.since = time.Now()
-	first := !a.call.GetInDoubt()
+	first := !a.call.MayHaveEffect()
 	decided := make(chan struct{})
 	a.custody.KeepLateReply(decided)
 	go func() {
@@ -145,7 +145,9 @@ func (s *Set) remind(a *Attempt, c *overdueCall) {
 	for n := 1; waits() && ctx.Err() == nil; n++ {
 		if s.cfg.Ledger != nil { // a paused lane does not act on its verdict
 			ledger, _ := s.cfg.Ledger(a.Name().Destination)
-			o.reply(row, a.Name().callIn(ledger, c.id))
+			if call, _ := a.Name().callIn(ledger, c.id); call != nil {
+				o.reply(row, call)
+			}
 		}
 		if s.cfg.Redeliver != nil && s.cfg.Redeliver(ctx, row) {
 			break
@@ -200,12 +202,12 @@ func (o *overdueCalls) with(row *recordv1.Row, f func(callName, *overdueCall)) {
 }
 
 // reply returns the late reply that decides a call, or nil. It also notes the verdict that the ledger has for it.
-func (o *overdueCalls) reply(row *recordv1.Row, call *sinkv1.Call) (r *connectors.Result) {
+func (o *overdueCalls) reply(row *recordv1.Row, call *callstate.Call) (r *connectors.Result) {
 	o.with(row, func(name callName, c *overdueCall) {
-		if call.GetSettled() && call.GetState() == sinkv1.Call_TAKEN {
+		if call.Settled() && call.IsTaken() {
 			c.confirmed = true
-		} else if call.GetSettled() {
-			c.denied = call.GetAttempts()
+		} else if call.Settled() {
+			c.denied = call.Attempts
 		}
 		o.compare(name, c, c.reply, c.replier)
 		r = c.reply
@@ -220,19 +222,19 @@ func (o *overdueCalls) repeated(row *recordv1.Row) {
 
 // ended notes that the call for an event has ended. Its overdue attempts are unwanted if another one has ended it. After
 // an operator's verdict they run on, because their results may contradict it.
-func (o *overdueCalls) ended(row *recordv1.Row, call *sinkv1.Call) {
+func (o *overdueCalls) ended(row *recordv1.Row, call *callstate.Call) {
 	o.with(row, func(name callName, c *overdueCall) {
-		if call.GetState() == sinkv1.Call_REFUSED {
+		if call.IsRefused() {
 			c.denied = math.MaxUint32
 		}
-		endsUnknown := call.GetState() == sinkv1.Call_DROPPED && call.GetBeganAt() != 0 && row.GetEvent() != nil
-		if IsGivenUp(row) || endsUnknown || !call.GetSettled() && call.GetState() != sinkv1.Call_DROPPED {
+		endsUnknown := call.IsDropped() && call.BeganAt != 0 && row.GetEvent() != nil
+		if IsGivenUp(row) || endsUnknown || !call.Settled() && !call.IsDropped() {
 			for _, a := range c.running {
 				a.GiveUp()
 			}
 		}
 		c.ended = true
-		c.skipped = call.GetState() == sinkv1.Call_DROPPED && !call.GetSaga() && !endsUnknown
+		c.skipped = call.IsDropped() && !call.Saga && !endsUnknown
 		o.compare(name, c, c.reply, c.replier)
 		o.dropReply(c)
 		o.forget(name, c)

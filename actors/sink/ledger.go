@@ -8,6 +8,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/sink/callstate"
+	"writ/base/model"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -50,7 +52,7 @@ func AddCounts(a, b *sinkv1.Counts) *sinkv1.Counts {
 func CheckLedger(before, after *sinkv1.Ledger) error {
 	pending, ended := after.GetPending(), after.GetEnded()
 	for i, call := range pending {
-		if slices.ContainsFunc(pending[:i], func(other *sinkv1.Call) bool { return sameEmitter(call, other) }) {
+		if slices.ContainsFunc(pending[:i], func(other *sinkv1.Call) bool { return emitterOf(call) == emitterOf(other) }) {
 			return fmt.Errorf("the emitter of %s has two pending calls", call.GetEventId())
 		}
 	}
@@ -59,7 +61,7 @@ func CheckLedger(before, after *sinkv1.Ledger) error {
 		if len(call.GetBody())+len(call.GetReply()) > 0 || hasReason(call) {
 			return fmt.Errorf("the ended call %s keeps a payload or a reason", call.GetEventId())
 		}
-		if wasSettled(call) {
+		if wasSettled(new(loadEnded(call))) {
 			settled++
 		}
 	}
@@ -82,27 +84,41 @@ func edit(l *sinkv1.Ledger) draft {
 	for i, call := range d.Ended {
 		if hasReason(call) {
 			d.Ended[i] = proto.CloneOf(call)
-			d.Ended[i].Reason = lastingReason(call)
+			d.Ended[i].Reason = lastingReason(new(loadEnded(call)))
 		}
 	}
 	return d
 }
 
-func hasReason(call *sinkv1.Call) bool { return call.GetReason() != lastingReason(call) }
+func hasReason(ended *sinkv1.Call) bool {
+	return ended.GetReason() != "" && ended.GetReason() != lastingReason(new(loadEnded(ended)))
+}
 
 // HasEndedReasons reports whether any finished call in the ledger still has its Reason, which may quote the
 // receiver's error text. Versions up to 0.3.0 stored that text. The next commit of the ledger removes it.
 func HasEndedReasons(l *sinkv1.Ledger) bool { return slices.ContainsFunc(l.GetEnded(), hasReason) }
 
-// pendingOf returns a copy of the pending call for an event, or a new call if there is none. The sink k may be nil.
-func pendingOf(l *sinkv1.Ledger, s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
+func loadPending(stored *sinkv1.Call) callstate.Call {
+	return callstate.Load(stored, callstate.Pending)
+}
+func loadEnded(stored *sinkv1.Call) callstate.Call { return callstate.Load(stored, callstate.Ended) }
+
+// anyPending reports whether one of a ledger's pending calls meets a condition.
+func anyPending(l *sinkv1.Ledger, meets func(callstate.Call) bool) bool {
+	return slices.ContainsFunc(l.GetPending(), func(stored *sinkv1.Call) bool { return meets(loadPending(stored)) })
+}
+
+// pendingOf returns the pending call for an event, or a new call if there is none. The sink k may be nil.
+func pendingOf(l *sinkv1.Ledger, s *nodev1.MetaState, k *sink, row *recordv1.Row) *callstate.Call {
 	stored, direct := storedCall(l, s, k, row), row.GetDirect()
 	switch {
 	case isNewer(direct, stored, l):
-		call := proto.CloneOf(direct.GetCall())
-		call.GivenUp = stored.GetGivenUp() && direct.GetAnswer() == nil
-		if row.GetSalvaged() == recordv1.Row_ITSELF && call.GetEventId() != call.GetIdempotencyKey() {
-			call.EventId = idOf(s, row) // a forced recovery has changed it
+		call := new(loadDirect(direct))
+		if stored != nil && stored.GivenUp() && direct.GetAnswer() == nil {
+			call.Move(callstate.GiveUp)
+		}
+		if row.GetSalvaged() == recordv1.Row_ITSELF && call.EventID != call.IdempotencyKey {
+			call.EventID = idOf(s, row) // a forced recovery has changed it
 		}
 		return call
 	case stored != nil:
@@ -111,37 +127,37 @@ func pendingOf(l *sinkv1.Ledger, s *nodev1.MetaState, k *sink, row *recordv1.Row
 	return newCall(s, k, row)
 }
 
-// storedCall returns a copy of the ledger's pending call for an event, or nil.
-func storedCall(l *sinkv1.Ledger, s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
+// storedCall returns the ledger's pending call for an event, or nil.
+func storedCall(l *sinkv1.Ledger, s *nodev1.MetaState, k *sink, row *recordv1.Row) *callstate.Call {
 	if len(l.GetPending()) == 0 {
 		return nil
 	}
 	fresh := newCall(s, k, row)
-	for _, call := range l.GetPending() {
+	for _, stored := range l.GetPending() {
 		// A stored call's id is either the event's id or the event's idempotency key, depending on the connector
 		// that made the first attempt, so accept both. Compare the emitter too, because several emitters can
 		// choose the same key.
-		if id := call.GetEventId(); sameEmitter(call, fresh) && (id == fresh.GetIdempotencyKey() || id == idOf(s, row)) {
-			call = proto.CloneOf(call)
+		if id := stored.GetEventId(); sameEmitter(stored, fresh) && (id == fresh.IdempotencyKey || id == idOf(s, row)) {
+			call := new(loadPending(stored))
 			// A recovered ledger can hold an earlier event with the same key.
 			call.LaneSequence, call.Deadline = row.GetLaneSequence(), row.GetDeadline()
-			call.Saga, call.NeedsReply = fresh.GetSaga(), fresh.GetNeedsReply()
+			call.Saga, call.NeedsReply = fresh.Saga, fresh.NeedsReply
 			return call
 		}
 	}
 	return nil
 }
 
-// newCall returns the ledger entry for a new call that delivers an event. Its EventId is the id by which the
+// newCall returns the ledger entry for a new call that delivers an event. Its EventID is the id by which the
 // external system identifies the event.
-func newCall(s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
-	call := &sinkv1.Call{
-		EventId: idOf(s, row), IdempotencyKey: idempotencyKey(s, row),
-		SourceKind: row.GetSource().GetKind(), SourceId: row.GetSource().GetId(), LaneSequence: row.GetLaneSequence(), Deadline: row.GetDeadline(),
+func newCall(s *nodev1.MetaState, k *sink, row *recordv1.Row) *callstate.Call {
+	call := &callstate.Call{
+		EventID: idOf(s, row), IdempotencyKey: idempotencyKey(s, row),
+		SourceKind: row.GetSource().GetKind(), SourceID: row.GetSource().GetId(), LaneSequence: row.GetLaneSequence(), Deadline: row.GetDeadline(),
 		Saga: row.GetRequest().GetSaga() != "", NeedsReply: row.GetRequest().GetNeedsReply(),
 	}
 	if k != nil && k.promise.SendsKey {
-		call.EventId = cmp.Or(call.GetIdempotencyKey(), call.GetEventId())
+		call.EventID = cmp.Or(call.IdempotencyKey, call.EventID)
 	}
 	return call
 }
@@ -149,69 +165,79 @@ func newCall(s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
 // guarded reports whether repeating a call risks a duplicate: the call may already have taken effect, and its
 // receiver cannot always recognize a repetition. Such a call is repeated only if sink.repeatable allows it,
 // and stays in the sink's ledger until its event is marked as applied.
-func guarded(call *sinkv1.Call) bool { return call.GetInDoubt() && len(call.GetRequestSha256()) > 0 }
+func guarded(call *callstate.Call) bool { return call.MayHaveEffect() && len(call.RequestSHA256) > 0 }
 
 // keepsDoubt reports whether the ledger must not forget that a call is in doubt. It would then be repeated
 // unsafely, or reported as not sent.
-func keepsDoubt(call *sinkv1.Call) bool {
-	return guarded(call) || call.GetInDoubt() && needsProof(call)
+func keepsDoubt(call *callstate.Call) bool {
+	return guarded(call) || call.MayHaveEffect() && needsProof(call)
 }
 
 // needsProof reports whether a call's emitter relies on knowing that it was not sent.
-func needsProof(call *sinkv1.Call) bool { return call.GetDeadline() != 0 || call.GetSaga() }
+func needsProof(call *callstate.Call) bool { return call.Deadline != 0 || call.Saga }
 
 // expendable reports whether a call can safely be dropped from the ledger, because nothing would be lost but
 // its count of attempts. A call that can be given up would lose the time from which that counts.
-func expendable(call *sinkv1.Call) bool {
-	awaitsOrHasVerdict := call.GetState() == sinkv1.Call_UNKNOWN || call.GetSettled() && call.GetState() != sinkv1.Call_OPEN
-	return !keepsDoubt(call) && !call.GetGivenUp() && call.GetUnknownAttempts() == 0 && !awaitsOrHasVerdict && !call.GetRepeated() && call.GetBeganAt() == 0
+func expendable(call *callstate.Call) bool {
+	concernsOperator := call.Stage() == callstate.Unknown || call.HasVerdict() || call.GivenUp() || call.Repeated()
+	return !keepsDoubt(call) && !concernsOperator && call.UnknownAttempts == 0 && call.BeganAt == 0
 }
 
-func sameEmitter(a, b *sinkv1.Call) bool {
-	return a.GetSourceId() == b.GetSourceId() && a.GetSourceKind() == b.GetSourceKind()
+func emitterOf(stored *sinkv1.Call) model.Address {
+	return model.To(stored.GetSourceKind(), stored.GetSourceId())
+}
+
+func sameEmitter(stored *sinkv1.Call, call *callstate.Call) bool {
+	return stored.GetSourceId() == call.SourceID && stored.GetSourceKind() == call.SourceKind
+}
+
+// firstExpendable returns the index of the oldest pending call that can be forgotten, or -1.
+func (d draft) firstExpendable() int {
+	return slices.IndexFunc(d.Pending, func(stored *sinkv1.Call) bool { return expendable(new(loadPending(stored))) })
 }
 
 // hasRoom reports whether the ledger has space for call, so that draft.keep would succeed.
-func (d draft) hasRoom(call *sinkv1.Call) bool {
-	return len(d.Pending) < maxPending || slices.ContainsFunc(d.Pending, func(other *sinkv1.Call) bool { return expendable(other) || sameEmitter(other, call) })
+func (d draft) hasRoom(call *callstate.Call) bool {
+	replaces := func(stored *sinkv1.Call) bool { return sameEmitter(stored, call) }
+	return len(d.Pending) < maxPending || slices.ContainsFunc(d.Pending, replaces) || d.firstExpendable() >= 0
 }
 
 // drop removes the pending call of an emitter.
-func (d draft) drop(of *sinkv1.Call) {
-	d.Pending = slices.DeleteFunc(d.Pending, func(call *sinkv1.Call) bool { return sameEmitter(call, of) })
+func (d draft) drop(of *callstate.Call) {
+	d.Pending = slices.DeleteFunc(d.Pending, func(stored *sinkv1.Call) bool { return sameEmitter(stored, of) })
 }
 
 // keep stores call in the ledger, in place of any earlier pending call of the same emitter. If the ledger is
 // full, keep evicts the oldest call that can safely be forgotten (see expendable). It returns false if there
 // is no such call.
-func (d draft) keep(call *sinkv1.Call) bool {
+func (d draft) keep(call *callstate.Call) bool {
 	d.drop(call)
 	if len(d.Pending) >= maxPending {
-		at := slices.IndexFunc(d.Pending, expendable)
+		at := d.firstExpendable()
 		if at < 0 {
 			return false
 		}
 		d.Pending = slices.Delete(d.Pending, at, at+1)
 	}
-	d.Pending = append(d.Pending, call)
+	d.Pending = append(d.Pending, call.Store())
 	return true
 }
 
-// end moves a call from the ledger's pending calls to its list of ended calls. It drops the call's Body and
+// end moves a call that has ended from the ledger's pending calls to its list of ended calls. It drops the call's Body and
 // Reason, because they may contain personal data, as a receiver's error text can, and ended calls do not
 // expire with time.
-func (d draft) end(call *sinkv1.Call, state sinkv1.Call_State) {
+func (d draft) end(call *callstate.Call) {
 	d.drop(call)
-	call.State, call.NotBefore, call.Revision, call.Body = state, 0, 0, nil
+	call.NotBefore, call.Revision = 0, 0
+	call.Body, call.Reply = nil, nil
 	call.Reason = lastingReason(call)
-	call.Reply = nil
 	limit := maxEnded
 	if wasSettled(call) {
 		limit = maxSettled
 	}
-	d.Ended = append(d.Ended, call)
+	d.Ended = append(d.Ended, call.Store())
 	for i, other := range slices.Backward(d.Ended) {
-		if wasSettled(other) != wasSettled(call) {
+		if wasSettled(new(loadEnded(other))) != wasSettled(call) {
 			continue
 		}
 		limit--
@@ -222,28 +248,29 @@ func (d draft) end(call *sinkv1.Call, state sinkv1.Call_State) {
 }
 
 // wasSettled reports whether an operator has stated the outcome of an attempt at a call.
-func wasSettled(call *sinkv1.Call) bool {
-	return call.GetRepeated() || call.GetSettled() && call.GetAttempts() > 0
+func wasSettled(call *callstate.Call) bool {
+	return call.Repeated() || call.Settled() && call.Attempts > 0
 }
 
 // lastingReason returns the part of an expired call's last error that certainly has no personal data.
-func lastingReason(call *sinkv1.Call) string {
+func lastingReason(call *callstate.Call) string {
 	for _, text := range []string{"connection refused", "no such host", "no route to host", "network is unreachable", "timeout", "certificate", "no worker"} {
-		if call.GetExpired() && strings.Contains(call.GetReason(), text) {
+		if call.Stage() == callstate.Expired && strings.Contains(call.Reason, text) {
 			return "its last error was: " + text
 		}
 	}
 	return ""
 }
 
-// decide records that the receiver has accepted or definitively refused a call. It updates the ledger's
-// counts, and moves the call to the ledger's list of ended calls.
-func (d draft) decide(call *sinkv1.Call, state sinkv1.Call_State) {
-	call.InDoubt = false
-	if state == sinkv1.Call_TAKEN {
+// conclude counts a call that has ended, and moves it to the ledger's list of ended calls.
+func (d draft) conclude(call *callstate.Call) {
+	switch {
+	case call.IsTaken():
 		d.Counts.Taken++
-	} else {
+	case call.IsDropped():
+		d.Counts.Discarded++
+	default:
 		d.Counts.Declined++
 	}
-	d.end(call, state)
+	d.end(call)
 }

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/sink/callstate"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
@@ -14,8 +15,8 @@ func TestInvariantsOfALedger(t *testing.T) {
 	t.Parallel()
 	full := edit(nil)
 	for i := range 2 * maxPending {
-		full.decide(&sinkv1.Call{Repeated: i%2 == 0, Body: []byte("x"), Reply: []byte("x"), Reason: "x"}, sinkv1.Call_TAKEN)
-		full.keep(&sinkv1.Call{SourceId: fmt.Sprint(i)})
+		full.conclude(new(loadEnded(&sinkv1.Call{State: sinkv1.Call_TAKEN, Repeated: i%2 == 0, Body: []byte("x"), Reply: []byte("x"), Reason: "x"})))
+		full.keep(&callstate.Call{SourceID: fmt.Sprint(i)})
 	}
 	for want, change := range map[string]func(*sinkv1.Ledger){
 		"<nil>":                 func(*sinkv1.Ledger) {},

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"writ/actors/apps/remote"
+	"writ/actors/sink/callstate"
 	"writ/base/model"
 	"writ/connectors"
 	nodev1 "writ/proto/writ/node/v1"
@@ -13,41 +14,13 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// stage is a state in the life of a call. docs/internals/lanes.md draws the state machine, and a test compares that
-// diagram with the code. [Set.Next] makes the transitions between attempts, [Attempt.End] those that follow from an
-// attempt, and [Set.Decide] those of operators.
-type stage string
+// This file chooses a call's next event in the state machine of package callstate. [Set.Next] makes the transitions
+// between attempts, [Attempt.End] those that follow from an attempt, and [Set.Decide] those of operators.
 
-const (
-	// waiting means that the call has certainly had no effect. Only such a call can expire or be declined by Writ.
-	waiting stage = "Waiting"
-	// sending means that an attempt holds a slot. The ledger stores such a call as inDoubt, which is what a crash
-	// leaves of it.
-	sending stage = "Sending"
-	// inDoubt means that the call may have taken effect. It is repeated while that is safe.
-	inDoubt stage = "InDoubt"
-	// unknown means that the call is in doubt and parked.
-	unknown stage = "Unknown"
-	// settled means that an operator has stated the outcome, and the emitter has not been answered yet.
-	settled stage = "Settled"
-)
-
-// stageOf returns the stage of a call that has no attempt in progress.
-func stageOf(call *sinkv1.Call, row *recordv1.Row, restores []*nodev1.Restore) stage {
-	switch {
-	case hasVerdict(call):
-		return settled
-	case call.GetState() == sinkv1.Call_UNKNOWN:
-		return unknown
-	case call.GetInDoubt() || madeBeforeRestore(restores, call, row):
-		return inDoubt
-	}
-	return waiting
-}
-
-// hasVerdict reports whether an operator has stated an outcome that ends the call.
-func hasVerdict(call *sinkv1.Call) bool {
-	return call.GetSettled() && (call.GetState() == sinkv1.Call_TAKEN || call.GetState() == sinkv1.Call_REFUSED)
+// hadNoEffect reports whether a call without an attempt in progress has certainly had no effect, not even in the
+// cluster before a restore.
+func hadNoEffect(call *callstate.Call, row *recordv1.Row, restores []*nodev1.Restore) bool {
+	return !call.MayHaveEffect() && !madeBeforeRestore(restores, call, row)
 }
 
 // Lane is what [Set.Next] needs to know of a lane.
@@ -97,7 +70,7 @@ func (s *Set) Next(lane Lane) (step Step) {
 	if len(step.Marks) > 0 {
 		s.overdue.ended(row, c.call)
 	}
-	if k != nil && (len(step.Marks) > 0 || c.call.GetGivenUp()) {
+	if k != nil && (len(step.Marks) > 0 || c.call.GivenUp()) {
 		k.health.ended(laneOf(row))
 	}
 	return step
@@ -111,22 +84,25 @@ type pendingCall struct {
 	state *nodev1.MetaState
 	sink  *sink // nil if it is not defined
 	draft draft
-	call  *sinkv1.Call
+	call  *callstate.Call
 	// resumed is set if Turn was kept for this delivery, and keepsTurn if it is to be kept for the next one.
 	resumed, keepsTurn bool
 	// direct is set for a direct attempt, which has no ledger that could take it back.
 	direct bool
 }
 
-func (c *pendingCall) stage() stage { return stageOf(c.call, c.Rows[0], c.state.GetRestores()) }
+func (c *pendingCall) hadNoEffect() bool {
+	return hadNoEffect(c.call, c.Rows[0], c.state.GetRestores())
+}
 
-func (c *pendingCall) next() (step Step) {
+func (c *pendingCall) next() Step {
 	if row := c.Rows[0]; row.GetEvent() == nil {
 		c.draft.Counts.Skipped++
-		c.draft.end(c.call, sinkv1.Call_DROPPED)
+		c.call.Move(callstate.Drop)
+		c.draft.end(c.call)
 		return Step{Ledger: c.draft.Ledger, Marks: []Mark{{Row: row}}}
 	}
-	if late := c.set.overdue.reply(c.Rows[0], c.call); late != nil && c.stage() != settled && c.sink != nil {
+	if late := c.set.overdue.reply(c.Rows[0], c.call); late != nil && !c.call.HasVerdict() && c.sink != nil {
 		return c.takeLate(*late)
 	}
 	if step, tries := c.takeOver(); tries {
@@ -138,21 +114,19 @@ func (c *pendingCall) next() (step Step) {
 	if step, decided := c.continueDirect(); decided {
 		return step
 	}
-	switch c.stage() {
-	case waiting:
-		step = c.fromWaiting()
-	case sending, inDoubt, unknown: // a replay checks again whether a parked call can be repeated
-		step = c.fromDoubt()
-	case settled:
-		step = c.answer(c.call.GetState())
+	switch {
+	case c.call.HasVerdict():
+		return c.answer(callstate.Obey)
+	case c.hadNoEffect():
+		return c.fromWaiting()
 	}
-	return step
+	return c.fromDoubt() // a replay checks again whether a parked call can be repeated
 }
 
 // takeLate returns the step that ends a call with the reply to an overdue attempt.
 func (c *pendingCall) takeLate(r connectors.Result) Step {
 	// Either the reply is a success, or no other attempt may have taken effect.
-	c.call.InDoubt, c.call.Settled = false, false
+	c.call.Move(callstate.TakeLateReply)
 	a := &Attempt{sink: c.sink, rows: c.Rows[:1], call: c.call, results: []connectors.Result{r}}
 	step := a.end(c.Ledger)
 	if len(step.Marks) == 0 { // the emitter takes no rejections, so its lane treats this one like any other
@@ -164,22 +138,20 @@ func (c *pendingCall) takeLate(r connectors.Result) Step {
 // fromWaiting returns the step for a call that has certainly had no effect.
 func (c *pendingCall) fromWaiting() Step {
 	switch {
-	case c.call.GetGivenUp():
-		c.call.Settled = true
-		return c.answer(sinkv1.Call_REFUSED)
-	case c.call.GetDeadline() == 0:
+	case c.call.GivenUp():
+		return c.answer(callstate.Obey)
+	case c.call.Deadline == 0:
 		return c.try()
 	case c.cfg.clockUnconfirmed():
 		return Step{Trouble: c.delay(time.Second, "its deadline cannot be checked until the node trusts its clock")}
 	case c.cfg.timeLeft(c.call) <= 0:
-		c.call.Expired, c.call.Settled = true, false
 		if err := c.demand().Obstacle(); errors.Is(err, remote.ErrNoWorker) {
 			c.call.Reason = err.Error()
 		}
 		if c.cfg.CountExpired != nil {
 			c.cfg.CountExpired(c.Rows[0].GetDestination().GetKind())
 		}
-		return c.answer(sinkv1.Call_REFUSED)
+		return c.answer(callstate.Expire)
 	}
 	step := c.try()
 	if step.Refusal != nil { // a parked lane would not notice its deadline
@@ -190,7 +162,7 @@ func (c *pendingCall) fromWaiting() Step {
 
 // fromDoubt returns the step for a call that may have taken effect. Its deadline does not apply.
 func (c *pendingCall) fromDoubt() Step {
-	if !c.call.GetGivenUp() || c.sink == nil {
+	if !c.call.GivenUp() || c.sink == nil {
 		return c.try()
 	}
 	// Let the verdict cover the restores so far. Only a verdict clears GivenUp, so the call is not sent before one.
@@ -201,16 +173,17 @@ func (c *pendingCall) fromDoubt() Step {
 }
 
 // answer ends the call without a reply from the receiver, and tells the emitter.
-func (c *pendingCall) answer(outcome sinkv1.Call_State) Step {
+func (c *pendingCall) answer(how callstate.Event) Step {
+	c.call.Move(how)
 	var reply *connectors.Answer
-	if body := c.call.GetReply(); len(body) > 0 {
+	if body := c.call.Reply; len(body) > 0 {
 		reply = &connectors.Answer{Body: body}
-		if outcome == sinkv1.Call_TAKEN {
+		if c.call.IsTaken() {
 			reply.Status = http.StatusOK
 		}
 	}
-	lastError := c.call.GetReason()
-	c.draft.decide(c.call, outcome)
+	lastError := c.call.Reason
+	c.draft.conclude(c.call)
 	answer := c.cfg.answer(c.Rows[0], c.call, reply)
 	if answer.GetExpired() {
 		answer.Message = lastError
@@ -221,12 +194,12 @@ func (c *pendingCall) answer(outcome sinkv1.Call_State) Step {
 func (c *Config) clockUnconfirmed() bool { return c.ClockUnconfirmed != nil && c.ClockUnconfirmed() }
 
 // timeLeft returns the time until the deadline of a call that has one.
-func (c *Config) timeLeft(call *sinkv1.Call) time.Duration {
-	return time.Unix(0, call.GetDeadline()).Sub(c.Clock())
+func (c *Config) timeLeft(call *callstate.Call) time.Duration {
+	return time.Unix(0, call.Deadline).Sub(c.Clock())
 }
 
 // wakeAtDeadline shortens the pause that a step imposes on a call with a deadline.
-func (c *Config) wakeAtDeadline(step Step, call *sinkv1.Call) Step {
+func (c *Config) wakeAtDeadline(step Step, call *callstate.Call) Step {
 	if err, ok := errors.AsType[*model.Error](step.Trouble); ok {
 		step.Trouble = dueIn(err, c.timeLeft(call))
 	}

@@ -17,12 +17,37 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/actors/sink/callstate"
 	"writ/base/format"
 	"writ/connectors"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
+
+// box is a state in the manual's diagram, which groups the stages by what may have happened.
+type box string
+
+const (
+	waiting box = "Waiting"
+	sending box = "Sending"
+	inDoubt box = "InDoubt"
+	unknown box = "Unknown"
+	settled box = "Settled"
+)
+
+// boxOf returns the box of a call that has no attempt in progress.
+func boxOf(call *callstate.Call, row *recordv1.Row, restores []*nodev1.Restore) box {
+	switch {
+	case call.HasVerdict():
+		return settled
+	case call.Stage() == callstate.Unknown:
+		return unknown
+	case hadNoEffect(call, row, restores):
+		return waiting
+	}
+	return inDoubt
+}
 
 // life takes one call through random attempts, crashes, restores and operators' actions. It knows whether the call
 // has really taken effect.
@@ -32,13 +57,13 @@ type life struct {
 	row    *recordv1.Row
 	ledger *sinkv1.Ledger
 	effect bool
-	at     stage
+	at     box
 	seen   map[string]bool // transitions
 	// overdue holds the ends of the attempts that still run.
 	overdue []func()
 }
 
-func (l *life) reach(next stage) {
+func (l *life) reach(next box) {
 	if next != l.at {
 		l.seen[fmt.Sprint(l.at, " --> ", next)], l.at = true, next
 	}
@@ -47,7 +72,7 @@ func (l *life) reach(next stage) {
 	}
 }
 
-func (l *life) call() *sinkv1.Call { return pendingOf(l.ledger, l.state.Load(), nil, l.row) }
+func (l *life) call() *callstate.Call { return pendingOf(l.ledger, l.state.Load(), nil, l.row) }
 
 // commit reports whether the call has ended.
 func (l *life) commit(step Step) bool {
@@ -56,7 +81,7 @@ func (l *life) commit(step Step) bool {
 	case step.Attempt != nil:
 		l.reach(sending)
 	case len(step.Marks) == 0:
-		l.reach(stageOf(l.call(), l.row, l.state.Load().GetRestores()))
+		l.reach(boxOf(l.call(), l.row, l.state.Load().GetRestores()))
 	case step.Marks[0].Answer.GetTaken():
 		l.reach("Taken")
 	case step.Marks[0].Answer.GetExpired():
@@ -95,7 +120,7 @@ func (l *life) respond() connectors.Result {
 }
 
 func (l *life) decide(req *nodev1.SettleCallRequest) {
-	req.Entity, req.Event, req.EventId, req.Attempts = l.row.GetDestination(), l.row, l.call().GetEventId(), l.call().GetAttempts()
+	req.Entity, req.Event, req.EventId, req.Attempts = l.row.GetDestination(), l.row, l.call().EventID, l.call().Attempts
 	ledger, _, err := l.set.Decide(l.ledger, req, l.at == sending)
 	if err != nil {
 		l.t.Fatalf("%v of a call that is %s: %v", req, l.at, err)
@@ -104,10 +129,10 @@ func (l *life) decide(req *nodev1.SettleCallRequest) {
 }
 
 func (l *life) deliver() (ended bool) {
-	barred := l.call().GetGivenUp() || l.at == waiting && time.Now().UnixNano() >= l.row.GetDeadline()
+	barred := l.call().GivenUp() || l.at == waiting && time.Now().UnixNano() >= l.row.GetDeadline()
 	step := l.set.begin(l.ledger, []*recordv1.Row{l.row})
 	if ended := l.commit(step); step.Attempt == nil {
-		if l.at == waiting && (barred || DueOf(step.Trouble).In == 0) {
+		if l.at == waiting && (barred || ProgressOf(step.Trouble).DueIn == 0) {
 			l.t.Fatalf("a waiting call would not end on time: %+v", step)
 		}
 		return ended
@@ -123,13 +148,13 @@ func (l *life) deliver() (ended bool) {
 	case 1:
 		l.decide(&nodev1.SettleCallRequest{GiveUp: true})
 		defer func() {
-			if !ended && !l.call().GetGivenUp() {
+			if !ended && !l.call().GivenUp() {
 				l.t.Fatal("the end of an attempt has undone the operator's decision")
 			}
 		}()
 	}
 	end := step.Attempt.End(l.ledger)
-	if l.call().GetGivenUp() && end.Refusal != nil && end.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_EFFECT {
+	if l.call().GivenUp() && end.Refusal != nil && end.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_EFFECT {
 		l.t.Fatalf("a call that was given up is parked where it cannot be settled: %v", end.Refusal)
 	}
 	return l.commit(end)

@@ -500,8 +500,8 @@ func TestARetryThatWaitsForASlotIsItsReceiversFault(t *testing.T) {
 			turn := r.set.begin(ledger, rows).Turn
 			turn.Wait(t.Context())
 			step := r.set.Next(Lane{Ledger: ledger, Rows: rows, Turn: turn})
-			if step.Trouble == nil || DueOf(step.Trouble).Postponed != many {
-				t.Errorf("with many receivers: %t, the lane gets %+v: %v", many, DueOf(step.Trouble), step.Trouble)
+			if step.Trouble == nil || ProgressOf(step.Trouble).Postponed != many {
+				t.Errorf("with many receivers: %t, the lane gets %+v: %v", many, ProgressOf(step.Trouble), step.Trouble)
 			}
 		})
 	}

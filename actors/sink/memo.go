@@ -3,8 +3,8 @@ package sink
 import (
 	"fmt"
 
+	"writ/actors/sink/callstate"
 	"writ/base/workerproto"
-	sinkv1 "writ/proto/writ/sink/v1"
 )
 
 // memo travels with an attempt. It has what the ledger forgets when the call is repeated or ends.
@@ -23,7 +23,7 @@ const memoLayout = "%s %d %d %d %d %t %q"
 // memo returns the memo of the call's latest attempt.
 func (c *pendingCall) memo() memo {
 	row, call := c.Rows[0], c.call
-	return memo{c.state.GetClusterId(), row.GetEpoch(), row.GetLaneSequence(), call.GetLastAt(), call.GetFirstAt(), !call.GetInDoubt(), call.GetEventId()}
+	return memo{c.state.GetClusterId(), row.GetEpoch(), row.GetLaneSequence(), call.LastAt, call.FirstAt, !call.MayHaveEffect(), call.EventID}
 }
 
 func (s memo) String() string {
@@ -38,9 +38,9 @@ func memoOf(o workerproto.Orphan) memo {
 }
 
 // precedesVerdict reports whether an operator has had the call repeated since the attempt began.
-func (s memo) precedesVerdict(call *sinkv1.Call) bool {
+func (s memo) precedesVerdict(call *callstate.Call) bool {
 	if s.firstAt == 0 { // only the clocks can tell
-		return call.GetRepeated() && (call.GetFirstAt() == 0 || s.began < call.GetFirstAt())
+		return call.Repeated() && (call.FirstAt == 0 || s.began < call.FirstAt)
 	}
-	return call.GetRepeated() && s.firstAt != call.GetFirstAt()
+	return call.Repeated() && s.firstAt != call.FirstAt
 }

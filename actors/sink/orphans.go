@@ -1,16 +1,14 @@
 package sink
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"sync"
 
+	"writ/actors/sink/callstate"
 	"writ/base/model"
-	"writ/base/record"
 	"writ/base/workerproto"
 	recordv1 "writ/proto/writ/record/v1"
-	sinkv1 "writ/proto/writ/sink/v1"
 )
 
 // An orphan is an attempt that a worker holds for no node, for example after it has been absent. Workers list their
@@ -83,31 +81,32 @@ func treat(state workerproto.OrphanState, call standing) treatment {
 }
 
 // standingOf compares an orphan with its call, which may be nil. A verdict counts before the call's lane has acted on it.
-func standingOf(o workerproto.Orphan, call *sinkv1.Call, ended bool) standing {
-	at := memoOf(o)
-	latest := o.Attempt == call.GetAttempts() && at.began == call.GetLastAt()
-	switch closed := ended || hasVerdict(call); {
-	case call == nil:
+func standingOf(o workerproto.Orphan, call *callstate.Call, ended bool) standing {
+	if call == nil {
 		return unrecorded
-	case !closed && o.Attempt > call.GetAttempts():
+	}
+	at := memoOf(o)
+	latest := o.Attempt == call.Attempts && at.began == call.LastAt
+	switch closed := ended || call.HasVerdict(); {
+	case !closed && o.Attempt > call.Attempts:
 		return ahead
 	case !closed && at.precedesVerdict(call):
 		return deniedButOpen
-	case at.precedesVerdict(call), closed && call.GetState() == sinkv1.Call_REFUSED:
+	case at.precedesVerdict(call), closed && call.IsRefused():
 		return denied
-	case closed && call.GetState() != sinkv1.Call_TAKEN:
+	case closed && !call.IsTaken():
 		return forgotten
-	case closed && !call.GetSettled():
+	case closed && !call.Settled():
 		return taken
 	case closed && latest && at.alone:
 		return confirmed
 	case closed:
 		return accepted
-	case latest && isUnanswered(call):
+	case latest && call.Stage() == callstate.Sent:
 		return awaited
-	case !latest || !call.GetInDoubt() || call.GetPostponed() || call.GetState() == sinkv1.Call_REFUSED:
+	case !latest || !call.MayHaveEffect() || call.Postponed() || call.IsRefused():
 		return superseded
-	case call.GetGivenUp():
+	case call.GivenUp():
 		return abandoned
 	}
 	return doubted
@@ -137,7 +136,7 @@ func (c *pendingCall) adoptOrphan() (chosen workerproto.Orphan, found bool) {
 	for _, o := range c.orphans() {
 		how := treat(o.State, standingOf(o, call, false))
 		if how&report != 0 {
-			c.set.overdue.contradictions.add(callOf(row), call.GetEventId(), o.State == workerproto.Replied)
+			c.set.overdue.contradictions.add(callOf(row), call.EventID, o.State == workerproto.Replied)
 		}
 		if how&adopt != 0 && chosen.State != workerproto.Replied {
 			chosen, found = o, true
@@ -147,9 +146,7 @@ func (c *pendingCall) adoptOrphan() (chosen workerproto.Orphan, found bool) {
 		return chosen, false
 	}
 	c.cfg.Workers.Unlist(chosen)
-	call.State, call.Reason = sinkv1.Call_OPEN, record.NoReply
-	call.InDoubt = true
-	call.Settled, call.Postponed = false, false
+	call.Move(callstate.Adopt)
 	return chosen, true
 }
 
@@ -203,13 +200,17 @@ func (s *Set) review(ctx context.Context, o workerproto.Orphan) {
 		return
 	}
 	row := &recordv1.Row{Source: model.RecordRef(name.Source), Destination: model.RecordRef(name.Destination), Epoch: at.epoch, LaneSequence: at.position}
-	var call *sinkv1.Call
+	var call *callstate.Call
 	how := treat(o.State, foreign)
 	if at.cluster == s.cfg.State().GetClusterId() {
-		call = name.callIn(ledger, at.key)
-		how = treat(o.State, standingOf(o, call, slices.Contains(ledger.GetEnded(), call)))
+		var ended bool
+		call, ended = name.callIn(ledger, at.key)
+		how = treat(o.State, standingOf(o, call, ended))
 	}
-	key := cmp.Or(call.GetEventId(), at.key)
+	key := at.key
+	if call != nil {
+		key = call.EventID
+	}
 	if how&report != 0 {
 		s.overdue.contradictions.add(callOf(row), key, o.State == workerproto.Replied)
 	}

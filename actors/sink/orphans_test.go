@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/encoding/prototext"
 
 	"writ/actors/apps/remote"
+	"writ/actors/sink/callstate"
 	"writ/base/model"
 	"writ/base/workerproto"
 	nodev1 "writ/proto/writ/node/v1"
@@ -53,7 +54,7 @@ func TestEachStandingOfAnOrphan(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, text := range []string{`c 0 1 10 10 true "a key"`, "c 0 1 10"} { // the second lacks the time of the first attempt
-			at := standingOf(workerproto.Orphan{Attempt: 1, Memo: text}, call, c.ended)
+			at := standingOf(workerproto.Orphan{Attempt: 1, Memo: text}, new(callstate.Load(call, callstate.List(c.ended))), c.ended)
 			covered[at] = true
 			for i, state := range states {
 				if got := treat(state, at); got != c.want[i] {
@@ -70,7 +71,7 @@ func TestEachStandingOfAnOrphan(t *testing.T) {
 func TestAClockStepHidesNoDoublePayment(t *testing.T) {
 	o := workerproto.Orphan{Attempt: 1, Memo: memo{cluster: "c", began: 10, firstAt: 10}.String()}
 	call := &sinkv1.Call{State: sinkv1.Call_TAKEN, Attempts: 2, FirstAt: 5, LastAt: 5, Repeated: true}
-	if got := standingOf(o, call, true); got != denied {
+	if got := standingOf(o, new(loadEnded(call)), true); got != denied {
 		t.Errorf("the standing is %d", got)
 	}
 }
@@ -115,8 +116,8 @@ func TestOrdinaryCallsEvictNoSettledOne(t *testing.T) {
 	d := edit(nil)
 	var want []string
 	for i := range 200 {
-		call := &sinkv1.Call{EventId: fmt.Sprint(i), Attempts: 1, Settled: i < 90, Repeated: i >= 90 && i < 100}
-		d.end(call, sinkv1.Call_TAKEN)
+		call := &sinkv1.Call{State: sinkv1.Call_TAKEN, EventId: fmt.Sprint(i), Attempts: 1, Settled: i < 90, Repeated: i >= 90 && i < 100}
+		d.end(new(loadEnded(call)))
 		if i >= 100-maxSettled && i < 100 || i >= 200-maxEnded {
 			want = append(want, call.GetEventId())
 		}

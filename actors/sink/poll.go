@@ -1,11 +1,10 @@
 package sink
 
 import (
-	"slices"
 	"time"
 
+	"writ/actors/sink/callstate"
 	recordv1 "writ/proto/writ/record/v1"
-	sinkv1 "writ/proto/writ/sink/v1"
 )
 
 // A poll is a delivery without a payload, which waits in place of an event. A relay polls while the event's call runs,
@@ -71,12 +70,12 @@ func (s *Set) NextForPoll(lane Lane) Step {
 // isOutdated reports whether something has happened since a turn's event was last seen that may end its wait.
 func (t *Turn) isOutdated(k *sink, lane Lane) bool {
 	poll := lane.Rows[0]
-	givenUp := func(call *sinkv1.Call) bool { return call.GetGivenUp() && call.GetEventId() == t.seen.eventID }
+	givenUp := func(call callstate.Call) bool { return call.GivenUp() && call.EventID == t.seen.eventID }
 	switch {
 	case k != t.seen.sink, poll.GetRequest().GetWithdrawal() != t.seen.withdrawal:
 		return true
 	case !t.seen.deadline.IsZero() && !time.Now().Before(t.seen.deadline):
 		return true
 	}
-	return t.limiter.isStalled(k.timeout()) || slices.ContainsFunc(lane.Ledger.GetPending(), givenUp)
+	return t.limiter.isStalled(k.timeout()) || anyPending(lane.Ledger, givenUp)
 }

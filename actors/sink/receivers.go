@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"writ/actors/sink/callstate"
 	"writ/base/model"
 	"writ/base/problem"
 	"writ/base/syncutil"
@@ -92,18 +93,19 @@ func (c *pendingCall) awaitReceiver(now int64) error {
 		return nil
 	}
 	var answered int64
-	for _, call := range c.draft.Ended {
-		if call.GetStatus() != 0 {
-			answered = max(answered, call.GetLastAt())
+	for _, ended := range c.draft.Ended {
+		if ended.GetStatus() != 0 {
+			answered = max(answered, ended.GetLastAt())
 		}
 	}
-	var latest *sinkv1.Call
+	var latest callstate.Call
 	failing := 0
-	for _, call := range c.draft.Pending {
-		hasFailed := call.GetNotBefore() != 0 && !call.GetPostponed() && !isUnanswered(call)
-		if hasFailed && call.GetLastAt() > answered && call.GetRevision() == k.stored.GetRevision() {
+	for _, stored := range c.draft.Pending {
+		call := loadPending(stored)
+		hasFailed := call.NotBefore != 0 && !call.Postponed() && call.Stage() != callstate.Sent
+		if hasFailed && call.LastAt > answered && call.Revision == k.stored.GetRevision() {
 			failing++
-			if call.GetLastAt() >= latest.GetLastAt() {
+			if call.LastAt >= latest.LastAt {
 				latest = call
 			}
 		}
@@ -112,8 +114,8 @@ func (c *pendingCall) awaitReceiver(now int64) error {
 		return nil
 	}
 	pause := syncutil.Backoff(failing, firstBackoff, min(maxBackoff, cmp.Or(k.promise.GiveUpAfter/8, maxBackoff)))
-	if wait := pause - time.Duration(now-latest.GetLastAt()); wait > 0 && wait <= pause { // a longer one needs a wrong clock
-		return postponedBy(c.delay(wait, waitingForReceiver+latest.GetReason()), wait)
+	if wait := pause - time.Duration(now-latest.LastAt); wait > 0 && wait <= pause { // a longer one needs a wrong clock
+		return postponedBy(c.delay(wait, waitingForReceiver+latest.Reason), wait)
 	}
 	return nil
 }
@@ -121,8 +123,9 @@ func (c *pendingCall) awaitReceiver(now int64) error {
 // awaitTakeovers returns a transient error if an earlier leader's attempt at another call to the receiver may still run.
 // The call must have its turn, so that the attempt cannot be one that this node has started.
 func (c *pendingCall) awaitTakeovers(now int64) error {
-	runs := func(call *sinkv1.Call) bool {
-		return isUnanswered(call) && !sameEmitter(call, c.call) && time.Duration(now-call.GetLastAt()).Abs() < c.sink.timeout()
+	runs := func(stored *sinkv1.Call) bool {
+		call := loadPending(stored)
+		return call.Stage() == callstate.Sent && !sameEmitter(stored, c.call) && time.Duration(now-call.LastAt).Abs() < c.sink.timeout()
 	}
 	if !c.sink.promise.ReceiverByID || !slices.ContainsFunc(c.draft.Pending, runs) {
 		return nil

@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"slices"
 
+	"writ/actors/sink/callstate"
 	"writ/base/metastate"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
-	sinkv1 "writ/proto/writ/sink/v1"
 )
 
 const restoredReason = "the cluster was restored, and the old one may have made the call"
@@ -44,9 +44,9 @@ func repeated(row *recordv1.Row, r *nodev1.Restore) bool {
 
 // madeBeforeRestore reports whether a cluster that this one has replaced may have made a call, and the call's ledger
 // entry does not account for that yet. Until a restore is resumed, the old cluster may still be running.
-func madeBeforeRestore(restores []*nodev1.Restore, call *sinkv1.Call, row *recordv1.Row) bool {
+func madeBeforeRestore(restores []*nodev1.Restore, call *callstate.Call, row *recordv1.Row) bool {
 	return slices.ContainsFunc(restores, func(r *nodev1.Restore) bool {
-		return call.GetRestored() < r.GetEpoch() && (row.GetEpoch() < r.GetEpoch() || repeated(row, r) ||
+		return call.Restored < r.GetEpoch() && (row.GetEpoch() < r.GetEpoch() || repeated(row, r) ||
 			r.GetPaused() && r == restores[len(restores)-1] || row.GetSalvaged() != recordv1.Row_SALVAGED_UNSPECIFIED)
 	})
 }
@@ -80,33 +80,39 @@ func earliestCall(row *recordv1.Row, r *nodev1.Restore) int64 {
 	return max(cmp.Or(row.GetCausedAt(), row.GetAcceptedAt())-int64(metastate.MaxAllowance), r.GetCutAt())
 }
 
-// markInDoubt sets call.InDoubt if the cluster was restored, and the old cluster may have made the same call
+// doubtAfter records why the cluster before a restore may have made a call.
+func doubtAfter(r *nodev1.Restore, call *callstate.Call, reason string) {
+	call.Move(callstate.Restore)
+	call.Restored, call.Reason = r.GetEpoch(), reason
+}
+
+// markInDoubt puts a call in doubt if the cluster was restored, and the old cluster may have made the same call
 // after the backup was taken. It does so only once per restore, so that the call is not in doubt again after
 // an operator has settled it.
 //
 // Sometimes making the call risks a duplicate even if the receiver remembers idempotency keys, for example
 // because the old cluster would have used another key. markInDoubt then returns the reason, and the lane must
 // be parked.
-func (k *sink) markInDoubt(restores []*nodev1.Restore, call *sinkv1.Call, row *recordv1.Row) (park string) {
+func (k *sink) markInDoubt(restores []*nodev1.Restore, call *callstate.Call, row *recordv1.Row) (park string) {
 	for _, r := range restores {
-		if call.GetRestored() < r.GetEpoch() && row.GetSalvaged() == recordv1.Row_DOUBTED_UNDO && repeated(row, r) {
-			call.InDoubt, call.Restored, call.Reason = true, r.GetEpoch(), restoredReason+" under another id, so look for it by its contents"
+		if call.Restored < r.GetEpoch() && row.GetSalvaged() == recordv1.Row_DOUBTED_UNDO && repeated(row, r) {
+			doubtAfter(r, call, restoredReason+" under another id, so look for it by its contents")
 			park = "it results from a child saga's undo, while the old cluster may have used the undo of that saga's parent"
 		}
 		waited := row.GetEpoch() < r.GetEpoch()
-		if call.GetRestored() >= r.GetEpoch() || r.GetRepeatCalls() && (!waited || !row.GetRequest().GetIrreversible()) {
+		if call.Restored >= r.GetEpoch() || r.GetRepeatCalls() && (!waited || !row.GetRequest().GetIrreversible()) {
 			continue
 		}
 		if how := row.GetSalvaged(); r.GetCutAt() == 0 && (how == recordv1.Row_ITSELF && waited || how == recordv1.Row_ANCESTOR) {
-			call.InDoubt, call.Restored, call.Reason = true, r.GetEpoch(), "the cluster was recovered by force"
+			doubtAfter(r, call, "the cluster was recovered by force")
 			park = "its cause may never have been committed, and its client may have cancelled it"
-			if waited && call.GetEventId() != call.GetIdempotencyKey() {
+			if waited && call.EventID != call.IdempotencyKey {
 				call.Reason += fmt.Sprintf("; the old one gave the id %s to this event or to another one", eventID(r.GetFormerClusterId(), row.GetEpoch(), row))
 			}
 			continue
 		}
 		if waited && row.GetRequest().GetIrreversible() {
-			call.InDoubt, call.Restored, call.Reason = true, r.GetEpoch(), restoredReason
+			doubtAfter(r, call, restoredReason)
 			park = "it is irreversible, while the old cluster may instead have undone its saga"
 			continue
 		}
@@ -114,10 +120,12 @@ func (k *sink) markInDoubt(restores []*nodev1.Restore, call *sinkv1.Call, row *r
 			continue
 		}
 		if !k.promise.OpenMark {
-			call.InDoubt = call.GetInDoubt() || waited
+			if waited {
+				call.Move(callstate.Doubt)
+			}
 			if k.discard { // it is not repeated, so its outcome needs a verdict
-				call.InDoubt, call.Restored, call.Reason = true, r.GetEpoch(), restoredReason
-				if !waited && (call.GetEventId() != call.GetIdempotencyKey() || !r.GetStableKeys()) {
+				doubtAfter(r, call, restoredReason)
+				if !waited && (call.EventID != call.IdempotencyKey || !r.GetStableKeys()) {
 					call.Reason += " under another id, so look for it by its contents"
 				}
 			}
@@ -126,11 +134,11 @@ func (k *sink) markInDoubt(restores []*nodev1.Restore, call *sinkv1.Call, row *r
 		if !guarded(call) {
 			e, _ := k.event(row, new(bool)) // ignore the error; prepare encodes the event again and reports it
 			call.FirstAt = earliestCall(row, r)
-			call.LastAt, call.RequestSha256 = call.GetFirstAt(), k.digest(&e)
+			call.LastAt, call.RequestSHA256 = call.FirstAt, k.digest(&e)
 		}
-		call.InDoubt, call.Restored, call.Reason = true, r.GetEpoch(), restoredReason
+		doubtAfter(r, call, restoredReason)
 		switch sum := sha256.Sum256([]byte(k.stored.GetJson())); {
-		case !waited && (call.GetIdempotencyKey() == "" || !r.GetStableKeys() || !k.promise.SendsKey):
+		case !waited && (call.IdempotencyKey == "" || !r.GetStableKeys() || !k.promise.SendsKey):
 			park = "it would have had another id there"
 		case !bytes.Equal(sum[:], r.GetSinks()[k.name]):
 			park = "the sink's definition has changed since"
@@ -139,7 +147,7 @@ func (k *sink) markInDoubt(restores []*nodev1.Restore, call *sinkv1.Call, row *r
 	if park != "" {
 		// A call that is in doubt is repeated only if its request still has the stored hash. Store a hash
 		// that can never match, so that the lane is parked again if an operator replays the lane.
-		call.RequestSha256 = make([]byte, sha256.Size)
+		call.RequestSHA256 = make([]byte, sha256.Size)
 	}
 	return park
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"writ/actors/sink/callstate"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -42,7 +43,7 @@ func TestIDsAcrossRestores(t *testing.T) {
 	for epoch, cluster := range map[uint64]string{1: "first", 100: "second", 200: "present"} {
 		rows := rowsOf(epoch, time.Now())
 		a := s.begin(nil, rows).Attempt
-		if e := a.events[0]; e.ID != eventID(cluster, epoch, rows[0]) || e.Cluster != cluster || a.call.GetEventId() != e.ID {
+		if e := a.events[0]; e.ID != eventID(cluster, epoch, rows[0]) || e.Cluster != cluster || a.call.EventID != e.ID {
 			t.Errorf("epoch %d: %+v in call %v, want the id of cluster %s", epoch, e, a.call, cluster)
 		}
 	}
@@ -125,7 +126,7 @@ func testDiscarding(t *testing.T, connector string, epoch uint64) {
 	rows[0].Source.Kind, rows[1].Source.Kind, rows[1].Sequence, rows[1].LaneSequence = "payer", "payer", 2, 2
 	ledger := s.begin(nil, rows).Ledger
 	parked := ledger.GetPending()[0]
-	if expendable(parked) || !strings.HasPrefix(parked.GetReason(), restoredReason) || strings.Contains(parked.GetReason(), "another id") != (epoch > 1) {
+	if expendable(new(loadPending(parked))) || !strings.HasPrefix(parked.GetReason(), restoredReason) || strings.Contains(parked.GetReason(), "another id") != (epoch > 1) {
 		t.Errorf("an operator cannot rely on the record %v", parked)
 	}
 	ledger, err := settle(ledger, &nodev1.SettleCallRequest{EventId: parked.GetEventId(), Verdict: sinkv1.Call_OPEN})
@@ -146,7 +147,9 @@ func TestBackoffOfAWrongClockIsIgnored(t *testing.T) {
 	s, _ := restoredSet(t, `"own": {}`, time.Now().Add(-time.Hour))
 	rows := rowsOf(100, time.Now())
 	for ahead, attempts := range map[time.Duration]bool{time.Second: false, 10 * time.Minute: true} {
-		call := s.begin(nil, rows).Attempt.call
+		sent := s.begin(nil, rows).Attempt.call
+		sent.Move(callstate.Fail)
+		call := sent.Store()
 		call.LastAt, call.NotBefore = time.Now().Add(ahead).UnixNano(), time.Now().Add(ahead+time.Minute).UnixNano()
 		call.RequestSha256 = nil
 		if step := s.begin(&sinkv1.Ledger{Pending: []*sinkv1.Call{call}}, rows); (step.Attempt != nil) != attempts {
@@ -171,7 +174,7 @@ func TestEveryCallThatARestoreParksCanBeSettled(t *testing.T) {
 		t.Fatal(err)
 	}
 	step := s.begin(s.begin(ledger, posted("0")).Ledger, last)
-	if pendingOf(step.Ledger, s.cfg.State(), nil, last[0]).GetState() != sinkv1.Call_UNKNOWN {
+	if pendingOf(step.Ledger, s.cfg.State(), nil, last[0]).Stage() != callstate.Unknown {
 		t.Errorf("with room it is not kept as unknown: %v, %v", step.Refusal, step.Trouble)
 	}
 }
@@ -279,7 +282,7 @@ func TestSalvagedDirectAttemptCanBeSettled(t *testing.T) {
 	s, r := restoredSet(t, `"webhook": {"url": "http://a.invalid"}`, time.Now())
 	r.CutAt = 0
 	rows := rowsOf(1, time.Now())
-	first := newCall(s.cfg.State(), nil, rows[0])
+	first := newCall(s.cfg.State(), nil, rows[0]).Store()
 	first.State, first.InDoubt = sinkv1.Call_OPEN, true
 	rows[0].Direct, rows[0].Salvaged = &recordv1.DirectAttempt{Call: first}, recordv1.Row_ITSELF
 	parked := s.begin(nil, rows).Ledger
@@ -296,12 +299,12 @@ func TestReplayAfterTheRetryPeriodOfADirectAttemptBeginsANewCall(t *testing.T) {
 		t.Fatal(err)
 	}
 	rows := rowsOf(1, time.Now())
-	first := newCall(s.cfg.State(), nil, rows[0])
+	first := newCall(s.cfg.State(), nil, rows[0]).Store()
 	first.State, first.Attempts = sinkv1.Call_OPEN, 1
 	first.FirstAt, first.LastAt = time.Now().AddDate(0, -1, 0).UnixNano(), time.Now().UnixNano()
 	rows[0].Direct = &recordv1.DirectAttempt{Call: first}
 	parked := s.begin(nil, rows)
-	if step := s.begin(parked.Ledger, rows); parked.Refusal == nil || step.Attempt == nil || step.Attempt.call.GetAttempts() != 1 {
+	if step := s.begin(parked.Ledger, rows); parked.Refusal == nil || step.Attempt == nil || step.Attempt.call.Attempts != 1 {
 		t.Errorf("the step is %+v, and after a replay %+v", parked, step)
 	}
 }

@@ -22,7 +22,7 @@ const (
 type alarm struct {
 	lane      LaneName
 	at        time.Time
-	postponed bool // as in sink.Due
+	postponed bool // as in sink.Progress
 	queued    bool // set if the lane waits behind a full queue that moves
 	index     int  // in alarms.heap
 }

@@ -54,12 +54,12 @@ func (t *TransientErrors) note(r *relay, l *Lane, err error) {
 	if t.by == nil {
 		t.by = map[laneKey]transientError{}
 	}
-	at, reason, due := laneKey{r.Ref, l.to}, model.ReasonOf(err), sink.DueOf(err)
-	inProgress := due.In == 0 && (reason == "" || reason == model.OutcomeUnknown) // the next attempt outlasts its delivery
+	at, reason, progress := laneKey{r.Ref, l.to}, model.ReasonOf(err), sink.ProgressOf(err)
+	inProgress := progress.DueIn == 0 && (reason == "" || reason == model.OutcomeUnknown) // the next attempt outlasts its delivery
 	latest := transientError{relay: r, text: textutil.Truncate(err.Error(), r.cfg.Limits.Text), reason: reason}
-	switch progress := sink.ProgressOf(err); {
-	case progress.Phase == "" || sink.LacksWorker(err):
-		latest.postponed = due.Postponed || (inProgress && t.by[at].postponed)
+	switch {
+	case progress.Phase == "" || progress.LacksWorker:
+		latest.postponed = progress.Postponed || (inProgress && t.by[at].postponed)
 	case l.failedRuns >= maxFailedRuns:
 		latest.text = fmt.Sprintf("%d long attempts have failed: %s", l.failedRuns, latest.text)
 	default:

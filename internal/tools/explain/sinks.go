@@ -8,6 +8,7 @@ import (
 	"writ/base/textutil"
 	"writ/internal/tools/adminclient"
 
+	"writ/actors/sink/callstate"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -64,6 +65,7 @@ func callDetails(c *sinkv1.Call) (parts []string) {
 	if c.GetStatus() != 0 && (strings.HasPrefix(reason+" ", answer+" ") || strings.HasPrefix(reason, answer+":")) {
 		answer, reason = reason, ""
 	}
+	call := callstate.Load(c, callstate.Pending) // these details are the same in both lists
 	for _, part := range []struct {
 		applies bool
 		text    string
@@ -71,10 +73,10 @@ func callDetails(c *sinkv1.Call) (parts []string) {
 		{c.GetStatus() != 0, "the receiver answered " + answer},
 		{reason != "", reason},
 		{c.GetReplayed(), "the receiver recognized the event as a duplicate"},
-		{c.GetExpired(), "its deadline passed before it had any effect"},
-		{c.GetGivenUp(), "an operator has given it up"},
-		{c.GetSettled() && !c.GetGivenUp(), "an operator has settled it"},
-		{c.GetInDoubt() && !c.GetSettled(), "it may have taken effect"},
+		{call.Stage() == callstate.Expired, "its deadline passed before it had any effect"},
+		{call.GivenUp(), "an operator has given it up"},
+		{call.Settled() && !call.GivenUp(), "an operator has settled it"},
+		{call.MayHaveEffect() && !call.Settled(), "it may have taken effect"},
 	} {
 		if part.applies {
 			parts = append(parts, part.text)
