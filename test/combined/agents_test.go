@@ -107,9 +107,10 @@ func handOverCalls(w *world, r *rand.Rand) {
 	}
 }
 
-// restartNode restarts one of several nodes, as the manual describes.
-func restartNode(w *world, r *rand.Rand) {
-	m := pick(r, w.nodes...)
+func restartNode(w *world, r *rand.Rand) { w.restart(pick(r, w.nodes...)) }
+
+// restart restarts one of several nodes, as the manual describes.
+func (w *world) restart(m *machine) {
 	w.describe("%s is restarted", m.name)
 	w.awaitReady(w.nodes...)
 	w.awaitSafeStop(m)

@@ -91,7 +91,7 @@ func (s *scans) setOutage(o *outage) (hung int) {
 	return hung
 }
 
-// hangFunctions fills the scanner's slots with functions that hang, and restarts nodes while further calls wait. It
+// hangFunctions fills the scanner's slots with functions that hang, and restarts each node while further calls wait. It
 // then kills the workers, as the list of problems advises.
 func hangFunctions(w *world, r *rand.Rand) {
 	s, o := w.application.scans, &outage{killed: make(chan struct{})}
@@ -105,11 +105,11 @@ func hangFunctions(w *world, r *rand.Rand) {
 		w.operations.Go(func() { w.submit(q, stopTime) })
 	}
 	w.pass(between(r, time.Second, 4*scannerTimeout))
-	for range 2 {
-		if len(w.nodes) > 1 && r.IntN(2) == 0 {
-			restartNode(w, r)
+	for _, i := range r.Perm(len(w.nodes)) {
+		if m := w.nodes[i]; len(w.nodes) > 1 && r.IntN(2) == 0 {
+			w.restart(m)
 		} else {
-			w.takeDown(r, between(r, 0, 5*time.Second), pick(r, w.nodes...))
+			w.takeDown(r, between(r, 0, 5*time.Second), m)
 		}
 		w.pass(between(r, 10*time.Second, 30*time.Second))
 	}
