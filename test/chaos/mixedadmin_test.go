@@ -21,13 +21,14 @@ import (
 // subcommand has the narrowest token, and runs with each of the binaries.
 func (r *rig) operateAcrossVersions(ctx context.Context, via string, binaries ...string) {
 	r.t.Helper()
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute)
-	defer cancel()
 	home := r.deposits(ctx, "via-"+via+"-", 32)
 	account, other := r.ledElsewhere(ctx, via, home)
 	sink := "sink-" + via
 	sinks := filepath.Join(r.t.TempDir(), "sinks.json")
-	must(r.t, os.WriteFile(sinks, fmt.Appendf(nil, `{%q: {"http": {"url": "https://%s/unused"}}}`, sink, r.cluster.Addrs(via).HTTP), 0o600))
+	definition := fmt.Appendf(nil, `{%q: {"tenants": [%q], "http": {"url": "https://%s/unused", "unknown": "park"}}}`, sink, r.credentials.Tenant(), r.cluster.Addrs(via).HTTP)
+	must(r.t, os.WriteFile(sinks, definition, 0o600))
+	key := filepath.Join(r.t.TempDir(), "key")
+	r.succeeds("backup", "key", key)
 	for _, binary := range binaries {
 		for _, line := range [][]string{
 			{"sinks set --yes -f", sinks},
@@ -53,10 +54,10 @@ func (r *rig) operateAcrossVersions(ctx context.Context, via string, binaries ..
 			{"cluster drain --undo", other},
 			{"cluster split --cancel"},
 			{"cluster compact --node", other, "--shard", fmt.Sprint(home[account])},
-			{"backup create --unencrypted --share 100 --to", r.t.TempDir()},
+			{"backup create --share 100 --key-file", key, "--to", r.t.TempDir()},
 		} {
 			args := slices.Concat(strings.Fields(line[0]), line[1:], []string{"--addr", r.cluster.Addrs(via).GRPC})
-			must(r.t, eventually(ctx, line[0]+" through "+via, func(ctx context.Context) error { // leaderships return to the restarted node
+			r.check("subcommand", eventually(within(r.t, 30*time.Second), line[0]+" through "+via, func(ctx context.Context) error { // leaderships return to the restarted node
 				res, err := CLI{Binary: binary, Credentials: r.credentials}.Run(ctx, args...)
 				if err == nil && res.Code != 0 {
 					err = fmt.Errorf("%s %q: exit %d: %s%s", binary, args, res.Code, res.Stdout, res.Stderr)
@@ -66,7 +67,7 @@ func (r *rig) operateAcrossVersions(ctx context.Context, via string, binaries ..
 		}
 	}
 	r.wantSameRefusals(ctx, via, other, &recordv1.Ref{Tenant: r.credentials.Tenant(), Kind: "account", Id: account})
-	r.wantAuditedBy(ctx, via, "via-"+via)
+	r.wantAuditedBy(via, "via-"+via)
 }
 
 // ledElsewhere returns an account whose shard another node is meant to lead, and that node. The meta group is led
@@ -106,7 +107,7 @@ func (r *rig) wantSameRefusals(ctx context.Context, via, owner string, entity *r
 			return admin.SettleCall(ctx, &nodev1.SettleCallRequest{Entity: entity, EventId: "none"})
 		},
 	} {
-		must(r.t, eventually(ctx, name+" through "+via, func(context.Context) error {
+		r.check("refusal", eventually(within(r.t, 30*time.Second), name+" through "+via, func(context.Context) error {
 			_, direct := call(r.links.Admin(owner))
 			if _, forwarded := call(r.links.Admin(via)); status.Code(direct) != codes.InvalidArgument || fmt.Sprint(forwarded) != direct.Error() {
 				return fmt.Errorf("%s says %q, but %s says %q", owner, fmt.Sprint(direct), via, fmt.Sprint(forwarded))
@@ -117,9 +118,9 @@ func (r *rig) wantSameRefusals(ctx context.Context, via, owner string, entity *r
 }
 
 // wantAuditedBy checks that the operations whose requests contain a text are in the audit log, under one node only.
-func (r *rig) wantAuditedBy(ctx context.Context, node, text string) {
+func (r *rig) wantAuditedBy(node, text string) {
 	r.t.Helper()
-	must(r.t, eventually(ctx, "the audit log", func(ctx context.Context) error {
+	r.check("audit log", eventually(within(r.t, 30*time.Second), "the audit log", func(ctx context.Context) error {
 		res, err := nodev1.NewSecurityServiceClient(r.links.conns[node]).ListOrders(ctx, &nodev1.ListOrdersRequest{})
 		var nodes []string
 		for _, order := range res.GetOrders() {
