@@ -3,5 +3,5 @@
 //
 // [SetFloor] uses spare memory to collect less often. By default Go collects whenever the heap has doubled. A
 // node that holds tens of megabytes and allocates hundreds per second would spend a fifth of its time on
-// that.
+// that. [UseHugePages] makes that memory cheaper to reach.
 package heap

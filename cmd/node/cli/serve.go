@@ -90,6 +90,7 @@ func (r *traceRatio) Decode(ctx *kong.DecodeContext) error {
 // limitMemory sets the memory budget of the process and returns it.
 func (c *clusterFlags) limitMemory(log *slog.Logger) uint64 {
 	limit := heap.SetLimit(uint64(c.MemoryMaxMB) << 20)
+	heap.UseHugePages(uint64(c.HeapFloorMB) << 20)
 	heap.SetFloor(uint64(c.HeapFloorMB) << 20)
 	level := slog.LevelInfo
 	if limit.Bytes < uint64(c.MemoryMaxMB)<<20 {
