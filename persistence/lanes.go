@@ -200,5 +200,5 @@ func (s *Store) OldestEvent(ctx context.Context, ignore func(WaitingEvent) bool)
 
 // Lane returns one lane, or nil if it does not exist.
 func (s *Store) Lane(source, destination model.Ref) (*recordv1.Lane, error) {
-	return lookUp[recordv1.Lane](s, codec.LanesBucket, codec.AppendLaneKey(make([]byte, 0, codec.KeyCapacity), source, destination))
+	return lookUp[recordv1.Lane](s, codec.LanesBucket, func(b []byte) []byte { return codec.AppendLaneKey(b, source, destination) })
 }

@@ -12,13 +12,13 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// lookUp returns the decoded value of a key, or nil if the key does not exist.
+// lookUp returns the decoded value of the key that appendKey builds, or nil if the key does not exist.
 func lookUp[M any, P interface {
 	*M
 	proto.Message
-}](s *Store, b codec.Bucket, key []byte) (message P, err error) {
+}](s *Store, b codec.Bucket, appendKey func([]byte) []byte) (message P, err error) {
 	err = s.read(func(v *shardfile.View) error {
-		f := v.Load(v.Prepare(b, codec.Borrow(key)))
+		f := v.Load(v.Prepare(b, codec.Borrow(appendKey(v.KeyBuffer()))))
 		if !f.Exists() {
 			return nil
 		}
@@ -33,15 +33,14 @@ func lookUp[M any, P interface {
 
 // Entity returns an entity's record, or nil if it has none.
 func (s *Store) Entity(ref model.Ref) (*recordv1.EntityRecord, error) {
-	return lookUp[recordv1.EntityRecord](s, codec.StateBucket, codec.AppendStateKey(make([]byte, 0, codec.KeyCapacity), ref))
+	return lookUp[recordv1.EntityRecord](s, codec.StateBucket, func(b []byte) []byte { return codec.AppendStateKey(b, ref) })
 }
 
 // EntityWithin is like Entity, and also returns the record's stored size. If that exceeds maxBytes, it does not
 // read the record, and returns nil.
 func (s *Store) EntityWithin(ref model.Ref, maxBytes int64) (rec *recordv1.EntityRecord, size int64, err error) {
-	key := codec.Borrow(codec.AppendStateKey(make([]byte, 0, codec.KeyCapacity), ref))
 	err = s.read(func(v *shardfile.View) error {
-		f := v.Prepare(codec.StateBucket, key)
+		f := v.Prepare(codec.StateBucket, codec.Borrow(codec.AppendStateKey(v.KeyBuffer(), ref)))
 		size = f.Size()
 		if !f.Exists() || size > maxBytes {
 			return nil
@@ -59,14 +58,14 @@ func (s *Store) EntityWithin(ref model.Ref, maxBytes int64) (rec *recordv1.Entit
 // Applied returns the applied mark that records how far a destination has applied the events from the emitter
 // "source". It returns nil if there is no such mark.
 func (s *Store) Applied(destination, source model.Ref) (*recordv1.Applied, error) {
-	return lookUp[recordv1.Applied](s, codec.AppliedBucket, codec.AppendLaneKey(make([]byte, 0, codec.KeyCapacity), destination, source))
+	return lookUp[recordv1.Applied](s, codec.AppliedBucket, func(b []byte) []byte { return codec.AppendLaneKey(b, destination, source) })
 }
 
 // Key returns the stored record of an entity's idempotency key, or nil if there is none.
 func (s *Store) Key(ref model.Ref, commandType string, key []byte) (*recordv1.KeyRecord, error) {
-	tuple := codec.AppendPart(codec.AppendPart(codec.AppendRef(make([]byte, 0, codec.KeyCapacity), ref), commandType), key)
 	var r *recordv1.KeyRecord
 	err := s.read(func(v *shardfile.View) error {
+		tuple := codec.AppendPart(codec.AppendPart(codec.AppendRef(v.KeyBuffer(), ref), commandType), key)
 		record := v.PrepareKey(s.machine.Generations, tuple)
 		if record == nil {
 			return nil

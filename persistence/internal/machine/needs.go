@@ -226,7 +226,7 @@ func (sm *Machine) Fetch(v *shardfile.View, n *Need) {
 			ok = c.Next()
 		}
 	case needKey:
-		v.PrepareKey(sm.Generations, []byte(n.key))
+		v.PrepareKey(sm.Generations, append(v.KeyBuffer(), n.key...))
 	case needEntity:
 		fetchEntity(v, n)
 	case needTimer:
@@ -280,7 +280,7 @@ func fetchDueKey(v *shardfile.View, b codec.Bucket, key string, timer []byte) {
 
 func fetchAcknowledged(v *shardfile.View, n *Need) {
 	lane, _ := codec.ParseLane(v.Load(v.Prepare(codec.LanesBucket, n.key)).Value) // Apply reports an error
-	first := codec.AppendNumber([]byte(n.key), lane.Acked+1)
+	first := codec.AppendNumber(append(v.KeyBuffer(), n.key...), lane.Acked+1)
 	if n.number <= lane.Acked || !v.Get(codec.OutboxBucket, codec.Borrow(first)).InFile() {
 		return // later events are in memory too
 	}

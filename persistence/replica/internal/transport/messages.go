@@ -79,6 +79,21 @@ func readPacket(r io.Reader, into *bytes.Buffer) error {
 	return err
 }
 
+// nextPacket is like readPacket, but does not copy a packet that has arrived whole. The result is valid until the next read.
+func nextPacket(r *bufio.Reader, spare *bytes.Buffer) ([]byte, error) {
+	length, err := r.Peek(4)
+	if err != nil {
+		return nil, err
+	}
+	if !hasPacket(r) {
+		err := readPacket(r, spare)
+		return spare.Bytes(), err
+	}
+	packet, _ := r.Peek(4 + int(binary.BigEndian.Uint32(length))) // it is buffered
+	_, err = r.Discard(len(packet))
+	return packet[4:], err
+}
+
 type route struct {
 	node, incarnation string
 	appends, meta     bool
@@ -211,14 +226,15 @@ func (t *Transport) receive(ctx context.Context, conn net.Conn, peer hello) erro
 		}
 	}()
 	r := bufio.NewReaderSize(in, chunkBytes)
-	var packet bytes.Buffer
+	var spare bytes.Buffer
 	for {
 		var messages []Envelope
 		for len(messages) == 0 || hasPacket(r) {
-			if err := readPacket(r, &packet); err != nil {
+			packet, err := nextPacket(r, &spare)
+			if err != nil {
 				return nil //nolint:nilerr // connections end
 			}
-			m, err := parseEnvelope(packet.Bytes(), peer)
+			m, err := parseEnvelope(packet, peer)
 			if err == nil {
 				err = t.config.Handler.Inspect(m)
 			}
@@ -228,8 +244,8 @@ func (t *Transport) receive(ctx context.Context, conn net.Conn, peer hello) erro
 			messages = append(messages, m)
 		}
 		t.config.Handler.Receive(ctx, messages)
-		if packet.Cap() > maxKeptBuffer {
-			packet = bytes.Buffer{}
+		if spare.Cap() > maxKeptBuffer {
+			spare = bytes.Buffer{}
 		}
 	}
 }
