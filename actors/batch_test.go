@@ -17,6 +17,7 @@ import (
 	"writ/actors"
 	"writ/actors/entity"
 	"writ/base/observe"
+	"writ/base/task"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -187,6 +188,40 @@ func TestEventsPauseOnlyAfterACallWithSeveral(t *testing.T) {
 		}
 		w.metrics.until(t, func() bool { return w.metrics.get("events_applied") == 5 })
 	})
+}
+
+func TestEventsPauseLongerOnACongestedNode(t *testing.T) {
+	for name, c := range map[string]struct {
+		congested bool
+		events    int
+		pause     time.Duration
+	}{
+		"few events":             {false, 3, 2 * time.Millisecond},
+		"few events, congested":  {true, 3, 10 * time.Millisecond},
+		"many events":            {false, 30, 10 * time.Millisecond},
+		"many events, congested": {true, 30, 50 * time.Millisecond},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
+				tasks := task.NewRunner(slog.New(slog.DiscardHandler))
+				w := newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("b", hooks{})}, change: func(c *actors.Config) { c.Tasks = tasks }})
+				if c.congested {
+					tasks.NoteCongestion()
+				}
+				for i, to := range []string{destinations("b", 0, c.events), "b/0"} {
+					w.must(ref("a", fmt.Sprint(i)), "k", &text{Value: to})
+					synctest.Wait()
+				}
+				for i, wait := range []time.Duration{c.pause - 1, 1} {
+					<-time.After(wait)
+					synctest.Wait()
+					if applied := w.metrics.get("events_applied"); applied != c.events+i {
+						t.Errorf("step %d: %d events are applied, want %d", i, applied, c.events+i)
+					}
+				}
+			})
+		})
+	}
 }
 
 // Deliveries that hang hold up no other lane, in their batch or behind it.

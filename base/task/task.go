@@ -13,6 +13,7 @@ import (
 	"log/slog"
 	"math"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
@@ -90,6 +91,9 @@ type Runner struct {
 	// scans holds an element for each read that [Runner.Scan] has let begin.
 	scans chan struct{}
 
+	began          time.Time
+	congestedUntil atomic.Int64 // in nanoseconds since began
+
 	mu      sync.Mutex
 	load    load
 	led     float64 // see SetLed
@@ -117,7 +121,7 @@ type failure struct {
 // NewRunner returns a runner. Its node is idle until [Runner.CountCalls] says otherwise.
 func NewRunner(log *slog.Logger) *Runner {
 	return &Runner{
-		log: log, led: 1, cpus: time.Duration(system.CPUs()), load: load{measured: time.Now(), countedFrom: time.Now()},
+		log: log, began: time.Now(), led: 1, cpus: time.Duration(system.CPUs()), load: load{measured: time.Now(), countedFrom: time.Now()},
 		works: map[string]*work{}, failing: map[*failure]bool{}, scans: make(chan struct{}, max(1, system.CPUs()/2)),
 	}
 }

@@ -45,7 +45,7 @@ type batch struct {
 	// rounds.join sets these fields.
 	round    *round
 	proposed time.Time
-	alone    bool // set if the node had no other entry in flight
+	alone    bool // set if the node had no other entry in flight, and had not just been busy
 }
 
 // batcher packs a leader's records into log entries and returns their results. It has two goroutines:

@@ -18,6 +18,9 @@ const (
 	// leader first sends an entry only to the followers that it needs for a majority. If one of those stalls,
 	// the others get the entry after at most this time, which limits the delay of the commit.
 	maxDeferral = 30 * time.Millisecond
+	// congestedApply replaces deferInterval for the entries that the followers of a congested node have yet to apply. A
+	// longer run of entries finds more of the store in the CPU's caches, but stale reads are that much older.
+	congestedApply = 100 * time.Millisecond
 	// deferBytes and deferEntries limit the log entries that the leader of one group holds back, to send them
 	// to a follower later in a batch. Both are well below the Raft core's limits on data in flight, so that
 	// holding entries back does not stop replication.
@@ -39,6 +42,8 @@ type deferral struct {
 	confirmers roundTrips  // times heartbeats, because a node that only serves reads sends no entries
 	groups     []*group    // the groups that may hold work
 	released   time.Time   // when work was last released
+	applied    time.Time   // when that last included the entries to apply
+	congested  bool        // set by the event loop while the node is congested
 	timer      *time.Timer // wakes an idle loop, so that it releases the work
 
 	ready []transport.Envelope // the messages to send at the end of the event loop's current iteration
@@ -166,15 +171,23 @@ func (d *deferral) list(g *group) {
 // batching.
 func (d *deferral) finishTurn(now time.Time) (messages []transport.Envelope) {
 	if len(d.groups) > 0 && now.Sub(d.released) >= deferInterval {
-		for _, g := range d.groups {
-			for _, m := range slices.Concat(g.held.appends, g.held.heartbeats) {
-				d.emit(g, m, now)
-			}
-			g.releaseEntries(nil)
-			g.held = heldWork{}
+		applies, groups := !d.congested || now.Sub(d.applied) >= congestedApply, d.groups
+		if applies {
+			d.applied = now
 		}
 		d.groups, d.released = nil, now
 		d.timer.Stop()
+		for _, g := range groups {
+			for _, m := range slices.Concat(g.held.appends, g.held.heartbeats) {
+				d.emit(g, m, now)
+			}
+			g.held.appends, g.held.heartbeats, g.held.listed = nil, nil, false
+			if applies {
+				g.releaseEntries(nil)
+			} else if len(g.held.entries) > 0 {
+				d.list(g)
+			}
+		}
 		d.peers.prune(now)
 		d.confirmers.prune(now)
 	}

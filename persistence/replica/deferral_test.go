@@ -175,6 +175,26 @@ func TestOnlyTheFastestMajorityGetsEachEntryAtOnce(t *testing.T) {
 	}
 }
 
+func TestCongestedFollowersApplyLessOften(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newDeferringGroup(t, time.Millisecond, 5*time.Millisecond)
+		for _, n := range w.nodes {
+			n.congested = true
+		}
+		if slowest := w.load(); slowest != time.Millisecond {
+			t.Errorf("a commit took %v", slowest)
+		}
+		leader, near, spare := w.nodes[0], w.nodes[1], w.nodes[2]
+		if behind := time.Duration(leader.last-near.last) * time.Millisecond; near.batches > 11 || behind > congestedApply+maxDeferral {
+			t.Errorf("a follower has applied a second's entries in %d batches, and is %v behind", near.batches, behind)
+		}
+		if least := int(time.Second / maxDeferral); spare.appends < least {
+			t.Errorf("the spare follower got %d messages in a second, want at least %d", spare.appends, least)
+		}
+	})
+}
+
 func TestHeldEntriesReachTheirLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

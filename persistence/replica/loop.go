@@ -92,6 +92,11 @@ func (l *loop) run() {
 			(<-l.inbox)()
 		}
 		l.sync.gather(&l.rounds, l.inbox)
+		tasks := l.host.config.Tasks
+		if l.rounds.congested() {
+			tasks.NoteCongestion()
+		}
+		l.deferral.congested = tasks.Congested()
 		l.finishTurn()
 	}
 }

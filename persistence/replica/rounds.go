@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"runtime"
 	"sync"
 	"time"
@@ -47,6 +48,13 @@ const (
 	lately = 20 * time.Millisecond
 )
 
+// These constants define when a node is congested: its commits have waited in queues for congestionOnset, without a break
+// of congestionBreak. The stall of a flush or a garbage collection is shorter, and larger batches would only prolong it.
+const (
+	congestionOnset = 200 * time.Millisecond
+	congestionBreak = 50 * time.Millisecond
+)
+
 // rounds implements group commit across the shards that a node leads. On a busy node, the shards wait until
 // their previous log entries have been answered, and then propose their next entries together, as one round.
 // The entries of a round share one disk sync on each node, and one packet to each peer. Rounds affect only
@@ -58,10 +66,15 @@ type rounds struct {
 	// fastest estimates how long a commit takes when it does not have to wait behind others. It is 0 before
 	// the first commit.
 	fastest time.Duration
+	// recent is the fastest of the latest commits, of which lone have run alone. It is 0 if there are none.
+	recent time.Duration
+	lone   int
 	// usual is the average duration of recent commits, each counted as at most maxRoundWait.
 	usual time.Duration
 	// These are the last times at which a round was full, a round was answered, and a peer's entries arrived.
 	fullAt, answeredAt, receivedAt time.Time
+	// Commits have waited in queues from queuedSince until queuedAt.
+	queuedSince, queuedAt time.Time
 	// released counts the entries for which the event loop should wait (see rounds.expect).
 	released int
 }
@@ -107,7 +120,7 @@ func (r *rounds) join(inFlight int, take func() *batch) *batch {
 	b := take()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	b.round, b.proposed, b.alone = own, time.Now(), own.entries == 1 && !waits
+	b.round, b.proposed, b.alone = own, time.Now(), own.entries == 1 && !waits && !r.busyLately()
 	own.records += len(b.items)
 	return b
 }
@@ -127,15 +140,37 @@ func (r *rounds) delay(inFlight int) time.Duration {
 	return 0
 }
 
+// queueing returns the time that the commits of a busy node lose in queues. It is 0 on a node that keeps up with its load
+// or whose replicas are distant, where waiting would only add latency. The caller holds r.mu.
+func (r *rounds) queueing() time.Duration {
+	if lost := r.usual - r.fastest; lost >= 2*minPeerWait && r.busyLately() {
+		return lost
+	}
+	return 0
+}
+
 // peerWait returns how long a round, and then its write to the log, may wait for the entries of a peer, which
-// cause a sync anyway. It is half of the time that commits lose in queues. It is therefore 0 on a node that keeps
-// up with its load or whose replicas are distant, where waiting would only add latency. The caller holds r.mu.
+// cause a sync anyway. The caller holds r.mu.
 func (r *rounds) peerWait() time.Duration {
-	wait := (r.usual - r.fastest) / 2
-	if wait < minPeerWait || time.Since(r.fullAt) > lately || time.Since(r.receivedAt) > lately {
+	if time.Since(r.receivedAt) > lately {
 		return 0
 	}
-	return min(wait, maxPeerWait)
+	return min(r.queueing()/2, maxPeerWait)
+}
+
+// congested reports whether the node is congested. The event loop calls it in each iteration.
+func (r *rounds) congested() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.queueing() == 0 {
+		return false
+	}
+	now := time.Now()
+	if now.Sub(r.queuedAt) > congestionBreak {
+		r.queuedSince = now
+	}
+	r.queuedAt = now
+	return now.Sub(r.queuedSince) >= congestionOnset
 }
 
 // expect is called by the event loop in each iteration, and is told whether a peer's entries have arrived. If so,
@@ -176,18 +211,20 @@ func (r *rounds) answered(b *batch) {
 	}
 }
 
-// observe updates r.usual and r.fastest with the duration of one commit. Any commit can lower r.fastest. Only a
-// commit that ran alone, with no other entry in flight on the node, can raise it. Otherwise an overloaded node
-// would mistake queueing delay for network latency, and add to its load by proposing more and smaller entries.
+// observe updates r.usual and r.fastest with the duration of one commit. Any commit can lower r.fastest. It rises only
+// after several commits have run alone, and only to the fastest commit of that time. Otherwise a node that is overloaded,
+// or short of CPU time, would mistake its delays for network latency, and propose more and smaller entries.
 // The caller holds r.mu.
 func (r *rounds) observe(took time.Duration, alone bool) {
-	const smoothing = 16
+	const smoothing, loneCommits = 16, 12
 	r.usual += (min(took, maxRoundWait) - r.usual) / smoothing
-	switch {
-	case r.fastest == 0 || took < r.fastest:
-		r.fastest = max(took, 1)
-	case alone:
-		r.fastest += (min(took, 2*r.fastest+maxRoundWait) - r.fastest) / smoothing
+	took = max(took, 1)
+	r.fastest, r.recent = min(cmp.Or(r.fastest, took), took), min(cmp.Or(r.recent, took), took)
+	if alone {
+		r.lone++
+	}
+	if r.lone == loneCommits {
+		r.fastest, r.recent, r.lone = r.recent, 0, 0
 	}
 }
 
@@ -212,12 +249,15 @@ func (r *rounds) entriesInFlight() int {
 func (r *rounds) busy() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.current != nil && r.full()
+	return r.full()
 }
+
+// busyLately reports whether a round is full, or has just been. The caller holds r.mu.
+func (r *rounds) busyLately() bool { return r.full() || time.Since(r.fullAt) <= lately }
 
 // full reports whether the current round has so many records that further ones should wait. The caller holds r.mu.
 func (r *rounds) full() bool {
-	return time.Duration(r.current.records)*nearCommit >= roundRecords*max(r.fastest, nearCommit)
+	return r.current != nil && time.Duration(r.current.records)*nearCommit >= roundRecords*max(r.fastest, nearCommit)
 }
 
 // begin starts the next round. The caller holds r.mu.

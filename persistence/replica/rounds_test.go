@@ -109,6 +109,47 @@ func TestRoundsShareSyncsWithPeers(t *testing.T) {
 	}
 }
 
+// A node is congested only once its commits have queued for a while, and never because of its replicas' distance.
+func TestCongestion(t *testing.T) {
+	t.Parallel()
+	const ms = time.Millisecond
+	for name, c := range map[string]struct {
+		fastest, commit, load time.Duration
+		records               int
+		congested             bool
+	}{
+		"queues":           {ms, 8 * ms, time.Second, 64, true},
+		"a short stall":    {ms, 8 * ms, congestionOnset, 64, false},
+		"no queues":        {ms, 2 * ms, time.Second, 64, false},
+		"one client":       {ms, 8 * ms, time.Second, 1, false},
+		"distant replicas": {30 * ms, 40 * ms, time.Second, 1024, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				r := &rounds{fastest: c.fastest}
+				for range 3 { // a break ends the congestion
+					congested := false
+					for range c.load / c.commit {
+						b := r.join(1, func() *batch { return &batch{items: make([]item, c.records), bytes: 1} })
+						<-time.After(c.commit)
+						r.delay(1) // another shard has records
+						r.answered(b)
+						congested = r.congested()
+					}
+					if congested != c.congested {
+						t.Errorf("under load, congested is %v", congested)
+					}
+					<-time.After(2 * congestionBreak)
+					if r.congested() {
+						t.Error("an idle node is congested")
+					}
+				}
+			})
+		})
+	}
+}
+
 // slowLatency proposes 500 records per second to a leadership whose commits take the given time. It
 // returns the 95th percentile of their latency.
 func slowLatency(t *testing.T, shared *rounds, commit time.Duration) (p95 time.Duration, entries int) {
@@ -153,4 +194,25 @@ func TestQueuesAreNotMistakenForDistance(t *testing.T) {
 			t.Errorf("an overloaded node proposed %d entries in 2 s, want two for each commit time", entries)
 		}
 	})
+}
+
+func TestOnlyLastingDelaysCountAsDistance(t *testing.T) {
+	t.Parallel()
+	const near, far = time.Millisecond, 30 * time.Millisecond
+	var r rounds
+	for i := range 100 {
+		took := far // the node waits for a CPU
+		if i%8 == 0 {
+			took = near
+		}
+		if r.observe(took, true); r.entriesInFlight() != nearEntries {
+			t.Fatalf("after %d commits, of which every eighth was fast, the replicas count as distant", i+1)
+		}
+	}
+	for range 24 {
+		r.observe(far, true)
+	}
+	if r.entriesInFlight() != distantEntries {
+		t.Error("replicas that have become distant get no pipeline")
+	}
 }

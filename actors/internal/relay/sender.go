@@ -129,7 +129,8 @@ type route struct {
 	recipients             map[model.Ref]*recipient // the recipients that have jobs queued or in flight
 	ready                  fair.Queue[*recipient]   // the recipients that can send a queued job, in round-robin order
 	open                   int                      // number of batches in flight
-	awaited                int                      // number of queued jobs that somebody waits for
+	queued                 int                      // number of queued jobs
+	awaited                int                      // number of those that somebody waits for
 	slot                   *sendSlot                // set while the route is scheduled for a network call
 	alone                  sendSlot                 // schedules the route's batches when they are not bundled with those of other routes
 }
@@ -182,6 +183,7 @@ func (s *Sender) add(j *job) {
 		r.recipients[j.to] = j.recipient
 	}
 	j.recipient.jobs = append(j.recipient.jobs, j)
+	r.queued++
 	if j.awaited {
 		r.awaited++
 	}
@@ -202,7 +204,16 @@ func (s *Sender) offer(r *route, t *recipient) {
 // sendable reports whether a route has a delivery ready, and is below its limits on deliveries in flight. The
 // caller holds mu.
 func (s *Sender) sendable(r *route) bool {
-	return r.ready.HasReady(func(t *recipient) bool { return s.fits(r, t) }) && s.life.Err() == nil
+	if r.ready.Len() == 0 || s.life.Err() != nil {
+		return false
+	}
+	return !s.contended(r) || r.ready.HasReady(func(t *recipient) bool { return s.fits(r, t) })
+}
+
+// contended reports whether a route has so much in flight that it matters for whom. The caller holds mu.
+func (s *Sender) contended(r *route) bool {
+	lanes, bytes := s.limitsOf(r)
+	return fair.Contended(int64(r.lanes), lanes) || fair.Contended(r.bytes, bytes)
 }
 
 // fits reports whether a route has room for a delivery to t. The caller holds mu.
@@ -230,10 +241,11 @@ func (s *Sender) shardBytes(r *route) int64 {
 
 // batch holds the jobs of one route that are sent together.
 type batch struct {
-	route  *route
-	jobs   []*job // a job is set to nil when it has its answer
-	bytes  int64
-	events int
+	route   *route
+	jobs    []*job // a job is set to nil when it has its answer
+	bytes   int64
+	events  int
+	partial bool // set if deliveries have stayed in the route's queue
 }
 
 // pack builds one batch from the deliveries that are queued in the route r, and reads their events from the
@@ -246,6 +258,7 @@ func (s *Sender) pack(r *route) *batch {
 			break
 		}
 		j, limit := small.Shift(&t.jobs), maxBatchBytes
+		r.queued--
 		if j.awaited {
 			r.awaited--
 		}
@@ -262,7 +275,7 @@ func (s *Sender) pack(r *route) *batch {
 		if err == nil {
 			r.bytes, t.bytes, p.bytes = r.bytes+j.bytes, t.bytes+j.bytes, p.bytes+j.bytes
 			p.events += len(j.events)
-			if lanes, bytes := s.limitsOf(r); fair.Contended(int64(r.lanes), lanes) || fair.Contended(r.bytes, bytes) {
+			if s.contended(r) {
 				j.inShares = true
 				r.laneShares.Add(t.owner, 1)
 				r.byteShares.Add(t.owner, j.bytes)
@@ -278,6 +291,7 @@ func (s *Sender) pack(r *route) *batch {
 		s.offer(r, t)
 	}
 	r.open++
+	p.partial = r.queued > 0
 	return p
 }
 

@@ -18,10 +18,12 @@ const (
 )
 
 // After a call with several events, those that nobody waits for pause, so that more of them share a call, a record and a
-// sync. The pause is pausePerEvent for each further event of that call, and at most maxPause.
+// sync. The pause is pausePerEvent for each further event of that call, and at most maxPause. On a congested node it is
+// congestedPauses times as long, unless the call has left deliveries behind, which a longer pause would let pile up.
 const (
-	pausePerEvent = time.Millisecond
-	maxPause      = 10 * time.Millisecond
+	pausePerEvent   = time.Millisecond
+	maxPause        = 10 * time.Millisecond
+	congestedPauses = 5
 )
 
 // sendSlot schedules the next network call to one node. The call carries one batch from each route that is
@@ -119,13 +121,14 @@ func (s *Sender) cancelSlot(d *sendSlot) {
 func (s *Sender) fill(d *sendSlot) (batches []*batch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	routes, events, backlog := d.routes, 0, false
+	routes, events, backlog, drained := d.routes, 0, false, true
 	d.pausing = false
 	d.routes = nil // s.pack releases the lock; routes that are added meanwhile are sent in the next call
 	for _, r := range routes {
 		p := s.pack(r)
 		events += p.events
 		backlog = backlog || p.events >= MaxBatchLanes || p.bytes >= maxBatchBytes/2
+		drained = drained && !p.partial
 		if len(p.jobs) == 0 {
 			r.open--
 			continue
@@ -134,7 +137,11 @@ func (s *Sender) fill(d *sendSlot) (batches []*batch) {
 	}
 	d.timer, d.pausedUntil = nil, time.Time{}
 	if !backlog { // its batches are large already
-		d.pausedUntil = time.Now().Add(min(time.Duration(events-1)*pausePerEvent, maxPause))
+		pause := min(time.Duration(events-1)*pausePerEvent, maxPause)
+		if drained && s.cfg.Tasks.Congested() {
+			pause *= congestedPauses
+		}
+		d.pausedUntil = time.Now().Add(pause)
 	}
 	for _, r := range routes {
 		r.slot = nil

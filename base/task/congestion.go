@@ -1,0 +1,15 @@
+package task
+
+import "time"
+
+// congestionHold is how long a node counts as congested after the latest sign of it.
+const congestionHold = 50 * time.Millisecond
+
+// NoteCongestion records that the node's commits keep waiting in queues.
+func (r *Runner) NoteCongestion() {
+	r.congestedUntil.Store(int64(time.Since(r.began) + congestionHold))
+}
+
+// Congested reports whether [Runner.NoteCongestion] has just been called. A congested node gathers its work in larger
+// batches, because a short wait then saves more time in the queues than it costs. It takes no lock.
+func (r *Runner) Congested() bool { return int64(time.Since(r.began)) < r.congestedUntil.Load() }
