@@ -253,7 +253,7 @@ func (a *application) deployEdit(r *rand.Rand, n protowire.Number) {
 	if was >= debt {
 		use = pick(r, unused, reserved, map[int]int{debt: renamedDebt, renamedDebt: debt, bonus: unused}[was])
 	}
-	safe := use <= reserved || was >= debt && use >= debt || !a.app.usedFields[n]
+	safe := use <= reserved || was < debt && !a.app.usedFields[n] // a rename declares no former name
 	next := current.release
 	if s := pick(r, w.settingsOf(true)...); r.IntN(2) == 0 && !strings.HasPrefix(s.name, "field") {
 		next = next.with(s.name, r.IntN(len(s.values)))
