@@ -140,6 +140,7 @@ func testEveryMethodThroughEveryNode(t *testing.T) {
 
 // callOperatorsMethods sends an empty request to each method that is neither for clients nor a shared stream.
 func callOperatorsMethods(t *testing.T, n *node.Node) map[string]error {
+	t.Helper()
 	conn, err := virtual.DialGRPC(n.Addresses().GRPC)
 	noError(t, err)
 	defer func() { _ = conn.Close() }()

@@ -19,9 +19,9 @@ func (a *admin) classOf(class nodev1.Definition_Class) (definitions.Class, error
 		return a.node.Sinks, nil
 	case nodev1.Definition_SOURCE:
 		return a.node.Sources, nil
-	default:
-		return nil, model.Errorf(model.Invalid, "the request must specify sinks or sources")
+	case nodev1.Definition_CLASS_UNSPECIFIED:
 	}
+	return nil, model.Errorf(model.Invalid, "the request must specify sinks or sources")
 }
 
 // ListDefinitions implements AdminService.

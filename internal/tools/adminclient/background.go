@@ -75,10 +75,12 @@ func (c *Cluster) PlanNodeState(req *nodev1.SetNodeStateRequest) *Background {
 	b.send = func(ctx context.Context, admin nodev1.AdminServiceClient) (accepted, error) {
 		return admin.SetNodeState(ctx, req)
 	}
-	if req.GetState() == nodev1.NodeEntry_REMOVED {
+	switch req.GetState() {
+	case nodev1.NodeEntry_REMOVED:
 		b.leaving, b.left = node, func(s *nodev1.StatusResponse) (int, error) { return HoldsOf(s, node), nil }
-	} else if req.GetState() == nodev1.NodeEntry_DRAINING {
+	case nodev1.NodeEntry_DRAINING:
 		b.left = func(s *nodev1.StatusResponse) (int, error) { return DrainLeft(s, node) }
+	case nodev1.NodeEntry_ACTIVE, nodev1.NodeEntry_STATE_UNSPECIFIED:
 	}
 	b.check = func(s *nodev1.StatusResponse) error {
 		switch req.GetState() {
@@ -90,7 +92,7 @@ func (c *Cluster) PlanNodeState(req *nodev1.SetNodeStateRequest) *Background {
 		case nodev1.NodeEntry_DRAINING:
 			b.Work = LeadsOf(s, node)
 			b.Follows = fmt.Sprintf("would drain %s, and move %s", node, count(b.Work, "leadership"))
-		default:
+		case nodev1.NodeEntry_ACTIVE, nodev1.NodeEntry_STATE_UNSPECIFIED:
 			b.Follows = node + " would accept replicas and leaderships again"
 		}
 		return cluster.CheckNodeState(s.GetMeta(), req)
