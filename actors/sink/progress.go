@@ -110,7 +110,8 @@ func (k *sink) reportQueued(t *Turn, age time.Duration) error {
 
 // reportWait returns the report on a call that waits for its turn, with the reason.
 func (k *sink) reportWait(t *Turn, p Progress, text string) error {
-	if p.LacksWorker = t.lacksWorker(); p.LacksWorker {
+	p.LacksWorker = t.lacksWorker()
+	if p.LacksWorker {
 		t.demand.CountNoWorker()
 	}
 	return k.report(p, text+", because "+t.whyWaiting())

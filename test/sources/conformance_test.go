@@ -11,6 +11,7 @@ import (
 	"writ/actors/entity"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
+	writv1 "writ/proto/writ/v1"
 	"writ/test/helpers/secured"
 )
 
@@ -133,6 +134,14 @@ func (s *suite) rejectedRecord() {
 	s.expectCounts(0, 1)
 	s.retry("in", "[EXECUTED]", 4)
 	s.expectBalance("poor", 7)
+
+	shown, err := s.Client().Show(s.t.Context(), "account", "poor")
+	s.must(err)
+	retries := slices.DeleteFunc(shown.GetCommands(), func(c *writv1.ShowResponse_Command) bool { return !strings.Contains(c.GetType(), "(retry ") })
+	key := map[bool]string{true: "in:", false: "in/r1"}[s.hasPosition] // only a webhook has a key of its own
+	if len(retries) != 1 || retries[0].GetState() != writv1.OutcomeResponse_EXECUTED || !strings.HasPrefix(retries[0].GetKey(), key) {
+		s.t.Errorf("the history has the retries %v, want one that was executed", retries)
+	}
 }
 
 // Each withdrawal needs the deposit before it, so that a wrong order shows as a rejection.
@@ -193,6 +202,14 @@ func (s *suite) replacedServer() {
 	s.expectBalance("new", 20)
 	s.expectBalance("dup", 10)
 	s.expectBalance("poor", 7)
+
+	shown, err := s.Client().Show(s.t.Context(), "account", "poor")
+	s.must(err)
+	retries := slices.DeleteFunc(shown.GetCommands(), func(c *writv1.ShowResponse_Command) bool { return !strings.Contains(c.GetType(), "(retry ") })
+	key := map[bool]string{true: "in:", false: "in/r1"}[s.hasPosition] // only a webhook has a key of its own
+	if len(retries) != 1 || retries[0].GetState() != writv1.OutcomeResponse_EXECUTED || !strings.HasPrefix(retries[0].GetKey(), key) {
+		s.t.Errorf("the history has the retries %v, want one that was executed", retries)
+	}
 	s.expectHealth("in", "", false)
 }
 
