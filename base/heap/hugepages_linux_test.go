@@ -31,7 +31,7 @@ func mappings(t *testing.T) (huge, resident int64) {
 	return huge, resident
 }
 
-func TestHugePagesStayUntouchedUntilTheyAreNeeded(t *testing.T) { //nolint:paralleltest // it measures the process
+func TestHugePagesStayUntouchedUntilTheyAreNeeded(t *testing.T) {
 	const size = 256 << 20
 	if os.Getenv("WRIT_HEAP_CHILD") == "" { // a node begins with a small heap, and other tests leave a large one
 		child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")

@@ -38,7 +38,7 @@ const (
 	pacedEntries    = 8
 )
 
-// These constants let a congested node sync its own entries together with those of its peers (see
+// These constants let a node whose commits queue sync its own entries together with those of its peers (see
 // rounds.peerWait).
 const (
 	// minPeerWait is the resolution of Go's timers on an idle CPU, where the timer slack can add as much again.

@@ -50,7 +50,7 @@ func TestRounds(t *testing.T) {
 	})
 }
 
-// A round and its write wait for a peer's entries only on a congested node, and only for a limited time.
+// A round and its write wait for a peer's entries only while commits queue, and only for a limited time.
 func TestRoundsShareSyncsWithPeers(t *testing.T) {
 	t.Parallel()
 	const ms = time.Millisecond

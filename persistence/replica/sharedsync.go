@@ -7,11 +7,11 @@ import (
 	"writ/persistence/consensus"
 )
 
-// sharedSync makes a congested node write the entries of its own round and those of a peer with one sync:
+// sharedSync makes a node whose commits queue write the entries of its own round and those of a peer with one sync:
 //
 //   - If the peer's entries come first, they begin the round, and the event loop waits for its entries.
 //   - If the round comes first, its entries are sent at once, but not written until a peer sends entries or
-//     acknowledges some. On a congested peer, they begin a round in turn.
+//     acknowledges some. On such a peer, they begin a round in turn.
 //
 // Each wait is limited by rounds.peerWait. To Raft, it looks like a slow disk, so safety does not depend on it.
 // Only the event loop's goroutine uses a sharedSync.

@@ -58,7 +58,7 @@ func (c *pacedConn) Write(b []byte) (int, error) {
 		previous := c.wrote
 		c.wrote = time.Now()
 		if c.wrote.Sub(previous) <= frequentWrites {
-			time.Sleep(writePause)
+			time.Sleep(writePause) //nolint:forbidigo // the pause is the purpose, and gRPC has no event for it
 		}
 	}
 	return n, err
