@@ -22,8 +22,8 @@ import writ
 from lab import Lab
 
 ACCOUNTS, THREADS, TASKS, PAIRS = 100_000, 16, 64, 3
-# Node.js has optimized a client's code after about this many calls.
-WARM_UP_CALLS = 5000
+# After this many calls, a client has opened its connections, and Node.js has optimized its code.
+PYTHON_WARM_UP, NODE_WARM_UP = 1000, 5000
 
 
 @dataclass
@@ -98,7 +98,7 @@ def main(stack: ExitStack, binary: str, other_sdk: str, seconds: str = "4", only
                 env = lab.env | {"PYTHONPATH": f"{sdk}/python", "LIBRARY": f"{sdk}/typescript/dist/index.js"}
                 process = subprocess.Popen(rows[name], env=env, stdin=pipe, stdout=pipe, text=True)
                 pair.append(clients.enter_context(process))
-            warm_up = WARM_UP_CALLS if rows[name][0] == "node" else 1
+            warm_up = NODE_WARM_UP if rows[name][0] == "node" else PYTHON_WARM_UP
             while warm_up > 0:
                 warm_up -= int(min(calls for calls, _ in run_pair(pair, "1")))
             ratios = []
