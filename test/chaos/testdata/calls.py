@@ -43,7 +43,9 @@ sinks = {name: orders.sink(name, Payment, writ.Empty, settings) for name, settin
 
 
 def pay(call: writ.SinkCall, request: Payment) -> writ.Empty:
-    message = urllib.request.Request(os.environ["VENDOR"], json.dumps({"case": request.case}).encode(), {"Idempotency-Key": call.key})
+    message = urllib.request.Request(
+        os.environ["VENDOR"], json.dumps({"case": request.case}).encode(), {"Idempotency-Key": call.key}
+    )
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(message):
         return writ.Empty()
 
