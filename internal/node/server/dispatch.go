@@ -234,7 +234,7 @@ func messagesOf(method string) (request, response protoreflect.MessageType) {
 
 // asStatus converts an error to a gRPC status, unless it is one, as is the answer of another node.
 func asStatus(err error) error {
-	if _, ok := err.(interface{ GRPCStatus() *status.Status }); ok { //nolint:errorlint // a wrapped status is the cause of another error
+	if _, ok := err.(interface{ GRPCStatus() *status.Status }); ok {
 		return err
 	}
 	return rpc.ToStatus(err)
