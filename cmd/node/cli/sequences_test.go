@@ -36,13 +36,12 @@ import (
 // every timer and replay every retry. Safe changes must be let through without --force.
 func TestSequencesOfDeploys(t *testing.T) {
 	t.Parallel()
-	seeds := []uint64{0, 1, 2, 3, 4, 5, 6, 7}
-	if testing.Short() {
-		seeds = seeds[:1]
-	}
-	for _, seed := range seeds {
+	for seed := range uint64(8) {
 		for mode, compiled := range map[string]bool{"compiled": true, "app": false} {
 			virtual.Run(t, fmt.Sprint(mode, "-seed-", seed), func(t *testing.T) {
+				if testing.Short() && seed > 0 {
+					t.Skip("slow")
+				}
 				(&sequence{t: t, r: rand.New(rand.NewPCG(seed, 0)), compiled: compiled}).run(30)
 			})
 		}
@@ -339,7 +338,7 @@ func (s *sequence) edit() (d draft, what string, safe bool) {
 		return d, fmt.Sprint("add ", fresh), !taken(s.used)
 	case n == 10:
 		f.name = fresh.name
-		return d, fmt.Sprint("rename ", *f), true
+		return d, fmt.Sprint("rename ", *f), false // it declares no former name
 	case n == 11:
 		f.scalar = fresh.scalar
 		return d, fmt.Sprint("retype ", *f), false
@@ -357,10 +356,9 @@ func (s *sequence) edit() (d draft, what string, safe bool) {
 	return d, fmt.Sprint("rename the command, with the former names ", d.formerNames), len(d.formerNames) > len(s.current.formerNames)
 }
 
-// change deploys an edit. If the kind was removed before, a renamed field cannot be told from a reused number.
+// change deploys an edit, perhaps of a kind that was removed before.
 func (s *sequence) change(removed bool) bool {
 	d, what, safe := s.edit()
-	safe = safe && (!removed || !strings.HasPrefix(what, "rename {"))
 	s.t.Log(what)
 	// A node does not refuse a renamed table, which loses nothing.
 	ok := s.deploy(d, removed || d.table != s.current.table || s.r.IntN(2) == 0)
