@@ -101,6 +101,7 @@ func HasEndedReasons(l *sinkv1.Ledger) bool { return slices.ContainsFunc(l.GetEn
 func loadPending(stored *sinkv1.Call) callstate.Call {
 	return callstate.Load(stored, callstate.Pending)
 }
+
 func loadEnded(stored *sinkv1.Call) callstate.Call { return callstate.Load(stored, callstate.Ended) }
 
 // anyPending reports whether one of a ledger's pending calls meets a condition.

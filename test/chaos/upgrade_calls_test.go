@@ -19,7 +19,6 @@ import (
 	"testing"
 	"time"
 
-	"writ/actors/sink/callstate"
 	"writ/base/format"
 	"writ/internal/tools/process"
 	"writ/internal/tools/process/processtest"
@@ -28,6 +27,33 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 	"writ/test/releases"
 )
+
+// storedStage is a call's stage in the form that both versions store.
+type storedStage string
+
+const (
+	stageWaiting   storedStage = "OPEN"
+	stageInDoubt   storedStage = "OPEN in doubt"
+	stageSent      storedStage = "OPEN in doubt: no reply is recorded"
+	stageOverdue   storedStage = "OPEN in doubt: the function has not returned"
+	stageUnknown   storedStage = "UNKNOWN in doubt"
+	stageConfirmed storedStage = "TAKEN in doubt"
+	stageDenied    storedStage = "REFUSED in doubt"
+	stageTaken     storedStage = "TAKEN"
+	stageRefused   storedStage = "REFUSED"
+)
+
+func stageOf(call *sinkv1.Call) storedStage {
+	stage := storedStage(call.GetState().String())
+	if call.GetInDoubt() {
+		stage += " in doubt"
+	}
+	reason, _, _ := strings.Cut(call.GetReason(), ":")
+	if marked := stage + ": " + storedStage(reason); marked == stageSent || marked == stageOverdue {
+		return marked
+	}
+	return stage
+}
 
 // conduct is how the vendor treats a call until it recovers.
 type conduct int
@@ -48,28 +74,27 @@ type callCase struct {
 	verdict sinkv1.Call_State
 	giveUp  bool
 	// stays is the stage to which the call returns after every restart and repetition.
-	stays, ends callstate.Stage
+	stays, ends storedStage
 	// effects is how often the vendor must have got it. If that is 0, it may be repeated, but only with its first key.
 	effects int
 }
 
 func callCases() []callCase {
-	const taken, unknown, sent = callstate.Taken, callstate.Unknown, callstate.Sent
 	return []callCase{
-		{name: "taken", sink: "once", vendor: accepts, stays: taken, ends: taken, effects: 1},
-		{name: "waiting", sink: "once", vendor: isBusy, stays: callstate.Waiting, ends: taken, effects: 1},
-		{name: "refused", sink: "once", vendor: refuses, stays: callstate.Refused, ends: taken, effects: 1},
-		{name: "doubted", sink: "keyed", vendor: losesReply, stays: callstate.InDoubt, ends: taken},
-		{name: "givenup", sink: "keyed", vendor: losesReply, giveUp: true, stays: unknown, ends: taken},
-		{name: "unknown", sink: "once", vendor: losesReply, stays: unknown, ends: taken, effects: 1},
-		{name: "unknownsaga", command: "Call", sink: "once", vendor: losesReply, stays: unknown, ends: taken, effects: 1},
-		{name: "confirmed", sink: "once", vendor: losesReply, verdict: sinkv1.Call_TAKEN, stays: callstate.Confirmed, ends: taken, effects: 1},
-		{name: "denied", sink: "once", vendor: losesReply, verdict: sinkv1.Call_REFUSED, stays: callstate.Denied, ends: callstate.Declined, effects: 1},
-		{name: "repeated", sink: "once", vendor: losesReply, verdict: sinkv1.Call_OPEN, stays: callstate.Waiting, ends: taken, effects: 2},
-		{name: "sent", sink: "slow", vendor: hangs, stays: sent, ends: taken, effects: 1},
-		{name: "direct", command: "Call", sink: "slow", vendor: hangs, stays: sent, ends: taken, effects: 1},
-		{name: "late", sink: "late", vendor: hangs, stays: unknown, ends: taken, effects: 1},
-		{name: "overdue", sink: "latekeyed", vendor: hangs, stays: callstate.Overdue, ends: taken},
+		{name: "taken", sink: "once", vendor: accepts, stays: stageTaken, ends: stageTaken, effects: 1},
+		{name: "waiting", sink: "once", vendor: isBusy, stays: stageWaiting, ends: stageTaken, effects: 1},
+		{name: "refused", sink: "once", vendor: refuses, stays: stageRefused, ends: stageTaken, effects: 1},
+		{name: "doubted", sink: "keyed", vendor: losesReply, stays: stageInDoubt, ends: stageTaken},
+		{name: "givenup", sink: "keyed", vendor: losesReply, giveUp: true, stays: stageUnknown, ends: stageTaken},
+		{name: "unknown", sink: "once", vendor: losesReply, stays: stageUnknown, ends: stageTaken, effects: 1},
+		{name: "unknownsaga", command: "Call", sink: "once", vendor: losesReply, stays: stageUnknown, ends: stageTaken, effects: 1},
+		{name: "confirmed", sink: "once", vendor: losesReply, verdict: sinkv1.Call_TAKEN, stays: stageConfirmed, ends: stageTaken, effects: 1},
+		{name: "denied", sink: "once", vendor: losesReply, verdict: sinkv1.Call_REFUSED, stays: stageDenied, ends: stageRefused, effects: 1},
+		{name: "repeated", sink: "once", vendor: losesReply, verdict: sinkv1.Call_OPEN, stays: stageWaiting, ends: stageTaken, effects: 2},
+		{name: "sent", sink: "slow", vendor: hangs, stays: stageSent, ends: stageTaken, effects: 1},
+		{name: "direct", command: "Call", sink: "slow", vendor: hangs, stays: stageSent, ends: stageTaken, effects: 1},
+		{name: "late", sink: "late", vendor: hangs, stays: stageUnknown, ends: stageTaken, effects: 1},
+		{name: "overdue", sink: "latekeyed", vendor: hangs, stays: stageOverdue, ends: stageTaken},
 	}
 }
 
@@ -106,7 +131,7 @@ func TestProcessUpgradeOfCalls(t *testing.T) {
 	close(u.vendor.recovered)
 	u.define(`, "rate": 1000`) // a new definition ends the backoffs
 	for id, c := range u.vendor.cases() {
-		if c.vendor == losesReply && c.stays == callstate.Unknown {
+		if c.vendor == losesReply && c.stays == stageUnknown {
 			u.decide(id, c, &nodev1.SettleCallRequest{Verdict: sinkv1.Call_TAKEN, Reply: []byte("{}")})
 		}
 	}
@@ -168,7 +193,7 @@ func (u *callsRig) begin(version string) {
 			return nil
 		}))
 		if c.giveUp {
-			u.writ(0, "", "sinks", "give-up", c.sink, u.await(id, c, callstate.InDoubt).EventID)
+			u.writ(0, "", "sinks", "give-up", c.sink, u.await(id, c, stageInDoubt).GetEventId())
 		} else if c.verdict != sinkv1.Call_STATE_UNSPECIFIED {
 			u.decide(id, c, &nodev1.SettleCallRequest{Verdict: c.verdict})
 		}
@@ -181,11 +206,11 @@ func refTo(kind, id string) *recordv1.Ref {
 }
 
 // await waits until a call has had an attempt, and is in a stage.
-func (u *callsRig) await(id string, c callCase, want callstate.Stage) (call callstate.Call) {
+func (u *callsRig) await(id string, c callCase, want storedStage) (call *sinkv1.Call) {
 	u.t.Helper()
 	must(u.t, eventually(within(u.t, 2*time.Minute), "the stage of "+id, func(ctx context.Context) (err error) {
-		if call, err = u.read(ctx, id, c); err == nil && (call.Attempts == 0 || call.Stage() != want) {
-			err = fmt.Errorf("it is %v, want %v: {%v}", call.Stage(), want, call.Store())
+		if call, err = u.read(ctx, id, c); err == nil && (call.GetAttempts() == 0 || stageOf(call) != want) {
+			err = fmt.Errorf("it is %v, want %v: {%v}", stageOf(call), want, call)
 		}
 		return err
 	}))
@@ -193,29 +218,29 @@ func (u *callsRig) await(id string, c callCase, want callstate.Stage) (call call
 }
 
 // read returns a call from its ledger, or else from the event of its direct attempt.
-func (u *callsRig) read(ctx context.Context, id string, c callCase) (callstate.Call, error) {
+func (u *callsRig) read(ctx context.Context, id string, c callCase) (*sinkv1.Call, error) {
 	admin := u.links.Admin("n1")
 	seen, err := admin.Inspect(ctx, &nodev1.InspectRequest{Entity: refTo(c.sink, id)})
 	switch ledger := seen.GetLedger(); {
 	case err != nil:
-		return callstate.Call{}, err
+		return nil, err
 	case len(ledger.GetPending()) > 0:
-		return callstate.Load(ledger.GetPending()[0], callstate.Pending), nil
+		return ledger.GetPending()[0], nil
 	case len(ledger.GetEnded()) > 0:
-		return callstate.Load(ledger.GetEnded()[0], callstate.Ended), nil
+		return ledger.GetEnded()[0], nil
 	}
 	lane, err := admin.ShowLane(ctx, &nodev1.ShowLaneRequest{Lane: &nodev1.LaneName{Source: refTo("order", id), Destination: refTo(c.sink, id)}, Limit: 1})
 	if len(lane.GetRows()) == 0 {
-		return callstate.Call{}, err
+		return nil, err
 	}
-	return callstate.Load(lane.GetRows()[0].GetDirect().GetCall(), callstate.Pending), nil
+	return lane.GetRows()[0].GetDirect().GetCall(), nil
 }
 
 // decide records a verdict once its call's lane is parked. Unlike "writ sinks settle", it does not replay the lane.
 func (u *callsRig) decide(id string, c callCase, req *nodev1.SettleCallRequest) {
 	u.t.Helper()
-	call, admin := u.await(id, c, callstate.Unknown), u.links.Admin("n1")
-	req.Entity, req.EventId, req.Attempts = refTo(c.sink, id), call.EventID, call.Attempts
+	call, admin := u.await(id, c, stageUnknown), u.links.Admin("n1")
+	req.Entity, req.EventId, req.Attempts = refTo(c.sink, id), call.GetEventId(), call.GetAttempts()
 	must(u.t, eventually(within(u.t, time.Minute), "the verdict on "+id, func(ctx context.Context) error {
 		lane, err := admin.ShowLane(ctx, &nodev1.ShowLaneRequest{Lane: &nodev1.LaneName{Source: refTo("order", id), Destination: req.GetEntity()}, Limit: 1})
 		if lane.GetLane().GetLane().GetStatus() != recordv1.Lane_PARKED {

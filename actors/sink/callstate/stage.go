@@ -35,6 +35,7 @@ const (
 	DroppedInDoubt // its outcome stays unknown
 )
 
+//nolint:gochecknoglobals // never changed
 var stageNames = [...]string{
 	"Waiting", "Refused", "Sending", "Resending", "Sent", "Overdue", "InDoubt", "RefusedInDoubt", "Unknown", "Confirmed", "Denied",
 	"Taken", "Declined", "Expired", "Exhausted", "Dropped", "DroppedInDoubt",
