@@ -289,7 +289,7 @@ func (n *Node) openGateway() (err error) {
 	limits := n.cfg.Limits.Gateway
 	if n.pool, err = route.NewPool(route.PoolConfig{
 		Node: n.cfg.ID, Addresses: n.local.Table, Peers: n.local.LivePeers,
-		Network: n.keys.Network, Secret: n.keys.Secret, Pacer: n.local.Tasks.Congested, Limits: limits, Logger: n.log,
+		Network: n.keys.Network, Secret: n.keys.Secret, Limits: limits, Logger: n.log,
 	}); err != nil {
 		return err
 	}
@@ -317,7 +317,7 @@ func (n *Node) openGateway() (err error) {
 		return err
 	}
 	if n.server, err = gateway.NewServer(gateway.ServerConfig{
-		Position: n.local.Position, Resumed: n.local.Resumed, Dispatch: n.admin.Interceptors(), Pacer: n.local.Tasks.Congested,
+		Position: n.local.Position, Resumed: n.local.Resumed, Dispatch: n.admin.Interceptors(),
 		Entity: n.entities, Node: nodes, Mesh: n.local.Mesh, Observe: n.metrics.ObserveGRPC, Credentials: n.keys.Credentials, Secret: n.keys.Secret, AuditLog: n.auditLog, Limits: limits, Logger: n.log,
 	}); err != nil {
 		return err

@@ -61,8 +61,6 @@ type ServerConfig struct {
 	Position func() metastate.Position
 	// Resumed reports whether clients are told that position. They then turn away from earlier clusters. Nil means true.
 	Resumed func() bool
-	// Pacer batches the answers of a congested node. It may be nil.
-	Pacer route.Pacer
 }
 
 // Server is a node's gRPC port: client API, node service, health and reflection.
@@ -70,7 +68,6 @@ type Server struct {
 	grpc         *grpc.Server
 	health       *health.Server
 	connections  *gate.Connections
-	pacer        route.Pacer
 	closeStreams func() // asks the callers of shared streams to close them
 
 	clients, nodes *gate.Gate
@@ -92,7 +89,6 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 		grpc:         grpc.NewServer(slices.Concat(cfg.Observe.options(), options(cfg), epochFence{cfg.Position, cfg.Resumed}.options(), cfg.Dispatch)...),
 		health:       health.NewServer(),
 		connections:  cfg.Entity.NewConnections(),
-		pacer:        cfg.Pacer,
 		clients:      cfg.Entity.gate,
 		nodes:        cfg.Node.gate,
 		closeStreams: sync.OnceFunc(func() { close(stopping) }),
@@ -150,7 +146,7 @@ func (s *Server) SetServing(service string, serving bool) {
 
 // Serve answers calls until Shutdown is called, and then returns nil.
 func (s *Server) Serve(l net.Listener) error {
-	err := s.grpc.Serve(s.pacer.Listener(tlsnet.HTTP1Guard{Listener: s.connections.Listen(l)}))
+	err := s.grpc.Serve(tlsnet.HTTP1Guard{Listener: s.connections.Listen(l)})
 	if errors.Is(err, grpc.ErrServerStopped) {
 		return nil
 	}

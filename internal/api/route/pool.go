@@ -71,8 +71,6 @@ type PoolConfig struct {
 	Network *tlsnet.Network
 	// Secret is sent with every call. It may be nil.
 	Secret *auth.NodeSecret
-	// Pacer batches the commands that a congested node forwards. It may be nil.
-	Pacer  Pacer
 	Limits rpc.Limits
 }
 
@@ -85,7 +83,6 @@ type Pool struct {
 	mesh      *mesh.Mesh
 	open      rpc.DialFunc // by the mesh's current path
 	options   []grpc.DialOption
-	pacer     Pacer
 	names     socket.Resolver
 
 	mu     sync.Mutex
@@ -148,7 +145,7 @@ func NewPool(cfg PoolConfig) (*Pool, error) {
 	if cfg.Peers == nil {
 		cfg.Peers = func() []mesh.Peer { return nil }
 	}
-	p := &Pool{node: cfg.Node, addresses: cfg.Addresses, network: cfg.Network, options: options, pacer: cfg.Pacer, links: make(map[linkKey]*link)}
+	p := &Pool{node: cfg.Node, addresses: cfg.Addresses, network: cfg.Network, options: options, links: make(map[linkKey]*link)}
 	p.mesh = mesh.New(cfg.Peers, meshTransport{p}, cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)))
 	p.open = p.mesh.Dial
 	return p, nil
@@ -233,14 +230,11 @@ func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
 		l = nil
 	}
 	if l == nil {
-		open, pacer := p.open, Pacer(nil)
+		open := p.open
 		if key.traffic == tunnels {
 			open = meshTransport{p}.Dial
 		}
-		if key.traffic == commands {
-			pacer = p.pacer
-		}
-		conn, err := p.connect(address, open, pacer)
+		conn, err := p.connect(address, open)
 		if err != nil {
 			delete(p.links, key)
 			return nil, old, fmt.Errorf("address %q: %w", address, err)
@@ -252,10 +246,10 @@ func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
 	return l, old, nil
 }
 
-func (p *Pool) connect(address string, open rpc.DialFunc, pacer Pacer) (*grpc.ClientConn, error) {
+func (p *Pool) connect(address string, open rpc.DialFunc) (*grpc.ClientConn, error) {
 	patience := &rpc.Patience{Wait: connectWait}
 	redial := backoff.Config{BaseDelay: minRedialDelay, Multiplier: redialFactor, Jitter: redialJitter, MaxDelay: maxRedialDelay}
-	dialer := grpc.WithContextDialer(pacer.dialer(patience.Dialer(open, pingTimeout)))
+	dialer := grpc.WithContextDialer(patience.Dialer(open, pingTimeout))
 	return grpc.NewClient("passthrough:///"+address, slices.Concat(p.options, patience.Options(redial), []grpc.DialOption{dialer})...)
 }
 
