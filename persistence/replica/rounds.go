@@ -48,9 +48,11 @@ const (
 	lately = 20 * time.Millisecond
 )
 
-// These constants define when a node is congested: its commits have waited in queues for congestionOnset, without a break
-// of congestionBreak. The stall of a flush or a garbage collection is shorter, and larger batches would only prolong it.
+// These constants define when a node is congested: its commits have each lost congestionLoss in queues for congestionOnset,
+// without a break of congestionBreak. They lose less at half of the node's capacity, where events must not be delayed. The
+// stall of a flush or a garbage collection is shorter, and larger batches would only prolong it.
 const (
+	congestionLoss  = 7 * time.Millisecond
 	congestionOnset = 200 * time.Millisecond
 	congestionBreak = 50 * time.Millisecond
 )
@@ -162,7 +164,7 @@ func (r *rounds) peerWait() time.Duration {
 func (r *rounds) congested() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.queueing() == 0 {
+	if r.queueing() < congestionLoss {
 		return false
 	}
 	now := time.Now()

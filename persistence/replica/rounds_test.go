@@ -118,11 +118,12 @@ func TestCongestion(t *testing.T) {
 		records               int
 		congested             bool
 	}{
-		"queues":           {ms, 8 * ms, time.Second, 64, true},
-		"a short stall":    {ms, 8 * ms, congestionOnset, 64, false},
-		"no queues":        {ms, 2 * ms, time.Second, 64, false},
-		"one client":       {ms, 8 * ms, time.Second, 1, false},
-		"distant replicas": {30 * ms, 40 * ms, time.Second, 1024, false},
+		"queues":            {ms, 10 * ms, time.Second, 64, true},
+		"a short stall":     {ms, 10 * ms, congestionOnset, 64, false},
+		"half the capacity": {ms, 6 * ms, time.Second, 64, false},
+		"no queues":         {ms, 2 * ms, time.Second, 64, false},
+		"one client":        {ms, 10 * ms, time.Second, 1, false},
+		"distant replicas":  {30 * ms, 40 * ms, time.Second, 1024, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
