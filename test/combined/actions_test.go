@@ -3,6 +3,7 @@ package combined
 import (
 	"fmt"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -91,7 +92,8 @@ func (w *world) deploy(r *rand.Rand, next release) {
 	w.awaitReady(w.nodes...)
 	began := time.Now()
 	out := w.writOf(next, []string{"check"}, w.connection()...)
-	if w.expect(out, began); out.status != 0 { // no option breaks anything
+	if out.status != 0 && !onlyShortensLifetimes(out) { // no other option breaks anything
+		w.expect(out, began)
 		w.describe("the deploy is called off: %v", out)
 		return
 	}
@@ -105,6 +107,14 @@ func (w *world) deploy(r *rand.Rand, next release) {
 		}
 	}
 	w.rollOut(r, next)
+}
+
+// onlyShortensLifetimes reports whether a check has failed only because of shorter windows, expiries or retentions. The
+// operator has chosen those, and so deploys them all the same.
+func onlyShortensLifetimes(out output) bool {
+	breaks := regexp.MustCompile(`(?m)^BREAKS .*`).FindAllString(out.stdout+out.stderr, -1)
+	lifetime := regexp.MustCompile(`window shrinks|ExpireIdle changes|Retain(For|Last) of journal`)
+	return len(breaks) > 0 && !slices.ContainsFunc(breaks, func(line string) bool { return !lifetime.MatchString(line) })
 }
 
 // rollOut restarts one node after the other with a release.

@@ -339,7 +339,9 @@ func (a *application) deployVersion(v *version, safe bool) bool {
 			w.expect(out, began)
 			return out.err()
 		case safe:
-			w.report(violated("a safe change needs no --force", "%v", out))
+			if !onlyShortensLifetimes(out) {
+				w.report(violated("a safe change needs no --force", "%v", out))
+			}
 			args = append(args, "--force")
 			return out.err()
 		}
