@@ -58,26 +58,37 @@ class StopTest(unittest.TestCase):
         draw = random.Random(seed)
         runs: list[tuple[str, str]] = []  # what has run, and in which phase of its worker
 
-        def start_and_stop(delay_ms: int, life: float) -> None:
+        def start_and_stop(delay_ms: int, life: float | None) -> None:
+            """Without a life, the worker runs until it has done its work."""
             app, phase = writ.App(f"late{delay_ms}.v1"), "running"
             jobs = app.kind("job", Run)
             sink = jobs.sink("jobs", Run, writ.Empty, {"worker": {"key_window": "1h"}})
-            sink.function(lambda call, request: runs.append(("function", phase)))
+            done = threading.Semaphore(0)
+
+            def note(what: str) -> writ.Empty:
+                runs.append((what, phase))
+                done.release()
+                return writ.Empty()
+
+            sink.function(lambda call, request: note("function"))
 
             @jobs.command
             def run(c: writ.Context, s: Run, cmd: Run) -> writ.Empty:
-                runs.append(("handler", phase))
-                return writ.Empty()
+                return note("handler")
 
             with app.start([f"http://127.0.0.1:{node.server_address[1]}"]):
-                time.sleep(life)
+                if life is None:
+                    self.assertTrue(done.acquire(timeout=60) and done.acquire(timeout=60), runs)
+                else:
+                    time.sleep(life)
             phase = "stopped"
 
         with Server(("127.0.0.1", 0), Node) as node:  # its end waits for all connections
             threading.Thread(target=node.serve_forever).start()
             self.addCleanup(node.shutdown)
+            start_and_stop(0, None)  # on a busy machine, all others may stop before their work begins
             with ThreadPoolExecutor(AT_ONCE) as pool:
-                delays = [draw.choice([0, draw.randrange(600)]) for _ in range(WORKERS)]
+                delays = [draw.choice([0, draw.randrange(600)]) for _ in range(WORKERS - 1)]
                 list(pool.map(start_and_stop, delays, [draw.random() / 10 for _ in delays]))
             node.shutdown()
 

@@ -27,19 +27,22 @@ const node = createServer().on("upgrade", async (request, socket) => {
   socket.on("data", (data) => socket.writable && data.includes('"leave"') && socket.end(Buffer.concat([work, encodeFrame({ type: "bye" })])));
 });
 
+// Without lifeMs, the worker runs until it has done its work.
 async function startAndStop(delayMs, lifeMs) {
   const app = new App(`late${delayMs}.v1`);
   let phase = "running";
-  app.runStep = () => (runs.add(`handler ${phase}`), {});
-  app.runCall = async () => (runs.add(`function ${phase}`), { reply: new Uint8Array() });
+  const handled = Promise.withResolvers(), called = Promise.withResolvers();
+  app.runStep = () => (runs.add(`handler ${phase}`), handled.resolve(), {});
+  app.runCall = async () => (runs.add(`function ${phase}`), called.resolve(), { reply: new Uint8Array() });
   const worker = await app.start({ nodes: [`http://127.0.0.1:${node.address().port}`] });
-  await sleep(lifeMs);
+  await (lifeMs === undefined ? Promise.all([handled.promise, called.promise]) : sleep(lifeMs));
   await worker.stop();
   phase = "stopped";
 }
 
 async function check() {
   await once(node.listen(0, "127.0.0.1"), "listening");
+  await startAndStop(0); // on a busy machine, all others may stop before their work begins
   await Promise.all(Array.from({ length: AT_ONCE }, async (_, first) => {
     for (let i = first; i < WORKERS; i += AT_ONCE) await startAndStop(i % 2 === 0 ? 0 : 2 * i, i % 100);
   }));
