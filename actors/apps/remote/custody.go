@@ -17,18 +17,18 @@ const confirmDelay = 20 * time.Millisecond
 // ledgerPoll is how often an overdue attempt calls Custody.LeadsLedger.
 const ledgerPoll = time.Second
 
-// Outcome says what has become of an attempt on this node.
-type Outcome int32
+// CustodyState says who answers for an attempt, and why. Only [Custody.Move] changes it.
+type CustodyState int32
 
-// The outcomes of an attempt.
+// These are the states of a custody.
 const (
-	Ended      Outcome = iota // it has its result
-	Refused                   // its worker was full, has left, or could not have kept it for another node
-	NotHeld                   // another leader has started it, and no worker has it
-	PassedOn                  // a saga's node has left it to the ledger's node
-	Aborted                   // it is left to the next leader
-	Overdue                   // it has timed out, and its call may still need the late reply
-	Unrecorded                // likewise, but its ledger is too full to say so, and the next leader takes it over
+	Owned      CustodyState = iota // this node runs the attempt, or has its result
+	Refused                        // its worker was full, has left, or could not have kept it for another node
+	NotHeld                        // another leader has started it, and no worker has it
+	PassedOn                       // a saga's node has left it to the ledger's node
+	Aborted                        // it is left to the next leader
+	Overdue                        // it has timed out, and its call may still need the late reply
+	Unrecorded                     // likewise, but its ledger is too full to say so, and the next leader takes it over
 )
 
 // Custody is a leader's hold on the function of one attempt. The sink sets the fields, passes it to [Pool.Call] in the
@@ -55,7 +55,7 @@ type Custody struct {
 
 	call      atomic.Pointer[functionCall]
 	searching atomic.Bool
-	outcome   atomic.Int32
+	state     atomic.Int32
 }
 
 type custodyKey struct{}
@@ -104,11 +104,30 @@ func (c *Custody) Worker() string {
 	return c.call.Load().conn.Name
 }
 
-// Outcome says what has become of the attempt.
-func (c *Custody) Outcome() Outcome { return Outcome(c.outcome.Load()) }
+// State returns the custody's state.
+func (c *Custody) State() CustodyState { return CustodyState(c.state.Load()) }
 
-// Change replaces the outcome, if that is from.
-func (c *Custody) Change(from, to Outcome) { c.outcome.CompareAndSwap(int32(from), int32(to)) }
+// Move changes the state, unless the current one cannot lead there. So the first reason for giving an attempt up stands.
+func (c *Custody) Move(to CustodyState) {
+	for from := c.State(); from.leadsTo(to); from = c.State() {
+		if c.state.CompareAndSwap(int32(from), int32(to)) {
+			return
+		}
+	}
+}
+
+func (s CustodyState) leadsTo(next CustodyState) bool {
+	switch next {
+	case Refused, NotHeld, PassedOn, Overdue:
+		return s == Owned
+	case Aborted:
+		return s == Owned || s == Overdue
+	case Unrecorded:
+		return s == Overdue
+	case Owned: // a worker has the attempt after all, or its call is decided
+	}
+	return true
+}
 
 // Released reports whether the worker keeps the attempt for another owner.
 func (c *Custody) Released() (released bool) {
@@ -162,14 +181,14 @@ func (f *functionCall) settle(committed bool) {
 // KeepLateReply lets the worker keep the success of an overdue attempt until decided is closed. If the ledger gets another
 // leader first, that gets the success as an orphan. The function stays with this node while it runs, and so keeps its slot.
 func (c *Custody) KeepLateReply(decided <-chan struct{}) {
-	c.Change(Ended, Overdue)
+	c.Move(Overdue)
 	go func() {
 		c.awaitDecision(decided)
 		c.withCall((*functionCall).dispose)
 	}()
 }
 
-// awaitDecision returns once the late reply is not needed on this node, and updates the outcome.
+// awaitDecision returns once the late reply is not needed on this node, and updates the state.
 func (c *Custody) awaitDecision(decided <-chan struct{}) {
 	var poll <-chan time.Time
 	if c.LeadsLedger != nil {
@@ -177,7 +196,7 @@ func (c *Custody) awaitDecision(decided <-chan struct{}) {
 	}
 	for c.LeadsLedger == nil || c.LeadsLedger() {
 		if isClosed(decided) {
-			c.Change(c.Outcome(), Ended)
+			c.Move(Owned)
 			return
 		}
 		select {
@@ -187,16 +206,16 @@ func (c *Custody) awaitDecision(decided <-chan struct{}) {
 		case <-poll:
 		}
 	}
-	c.Change(Overdue, Aborted)
+	c.Move(Aborted)
 }
 
 // dispose tells the worker what to do with the result of a settled attempt. The caller holds the pool's mutex.
 func (f *functionCall) dispose() {
 	switch {
 	case f.returned == nil || !f.settled || f.released:
-	case f.custody.Outcome() == Ended || !f.conn.reports || f.returned.Return.Result.Reply == nil:
+	case f.custody.State() == Owned || !f.conn.reports || f.returned.Return.Result.Reply == nil:
 		f.forget()
-	case f.custody.Outcome() == Aborted || isClosed(f.custody.Deposed): // the next leader needs this late reply
+	case f.custody.State() == Aborted || isClosed(f.custody.Deposed): // the next leader needs this late reply
 		f.release()
 	default:
 		f.freeReply()

@@ -119,7 +119,7 @@ func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCa
 		f = &functionCall{call: call, request: request, custody: custody}
 		err := p.enqueue(t, f, custody)
 		if errors.Is(err, ErrFull) || errors.Is(err, ErrNoWorker) || errors.Is(err, errNotMovable) {
-			custody.Change(Ended, Refused)
+			custody.Move(Refused)
 		}
 		if errors.Is(err, ErrFull) {
 			return new(workerproto.Full()), nil, nil
@@ -134,7 +134,7 @@ func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCa
 			}
 			return nil, nil, errNotHeld
 		}
-		custody.Change(NotHeld, Ended)
+		custody.Move(Owned)
 		p.cfg.Logger.Info("a sink function was taken over", slog.String("sink", call.Sink), slog.String("entity", t.ref.String()), slog.String("worker", f.conn.Name))
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), max(minTimeLeft, duration(custody.Held().Timeout)))
@@ -142,7 +142,7 @@ func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCa
 	}
 	result, reply, err := p.follow(ctx, t, f, custody)
 	worker := custody.call.Load().conn
-	if custody.Outcome() == PassedOn {
+	if custody.State() == PassedOn {
 		p.cfg.Logger.Info("a sink function was passed on", slog.String("sink", call.Sink), slog.String("entity", t.ref.String()), slog.String("worker", worker.Name))
 		return nil, nil, err
 	}
@@ -213,14 +213,14 @@ func (p *Pool) follow(ctx context.Context, t *task, f *functionCall, custody *Cu
 		switch sent := f.abandon(); {
 		case !sent:
 			if cause == nil {
-				custody.Change(Ended, Refused)
+				custody.Move(Refused)
 			}
 			return nil, nil, fmt.Errorf("%w: %w", ErrNotCalled, errUnsent)
 		case f.hasTicket() && isClosed(custody.Aborted):
 			custody.Settle(false)
 			return nil, nil, &RunningError{Ended: f.done, Released: true, cause: errReleased}
 		case cause != nil && custody.Direct != nil:
-			custody.Change(Ended, PassedOn)
+			custody.Move(PassedOn)
 			custody.Settle(false)
 			f.awaitArrival()
 			return nil, nil, &RunningError{Ended: f.done, Released: true, cause: cause}
@@ -228,7 +228,7 @@ func (p *Pool) follow(ctx context.Context, t *task, f *functionCall, custody *Cu
 			return nil, nil, &RunningError{Ended: f.done, cause: cause, call: f, task: t, notice: workerproto.UnwantedNotice(ctx)}
 		case !errors.Is(f.failure, errLost):
 			if f.refused {
-				custody.Change(Ended, Refused)
+				custody.Move(Refused)
 			} else if t.suspect {
 				p.suspects.clear(t)
 			}
@@ -242,7 +242,7 @@ func (p *Pool) follow(ctx context.Context, t *task, f *functionCall, custody *Cu
 		}
 		if f == nil {
 			if custody.Direct != nil && custody.Direct.LedgerElsewhere { // that node may still have the worker
-				custody.Change(Ended, PassedOn)
+				custody.Move(PassedOn)
 			}
 			return nil, nil, errLost
 		}
@@ -298,7 +298,7 @@ func (f *functionCall) leaveOverdue() {
 	}
 	f.unwanted, f.told = true, true
 	c.post(workerproto.Header{Type: workerproto.Unwanted, Number: f.call.Number})
-	if f.hasTicket() && (f.custody.Outcome() == Unrecorded || c.placesOf(f.call.Function()) != nil) {
+	if f.hasTicket() && (f.custody.State() == Unrecorded || c.placesOf(f.call.Function()) != nil) {
 		f.settled = true
 		f.release()
 	}
