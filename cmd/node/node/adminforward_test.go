@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/emptypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
@@ -21,6 +23,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sourcev1 "writ/proto/writ/source/v1"
+	writv1 "writ/proto/writ/v1"
 	"writ/test/helpers/secured"
 	"writ/test/helpers/virtual"
 )
@@ -113,6 +116,35 @@ func testEveryMethodBeforeFormation(t *testing.T) {
 		place, text := auth.MethodOf(name).Place, status.Convert(err).Message()
 		if strings.Contains(text, "internal error") || place != auth.AnyNode && place != auth.NamedNode && !strings.Contains(text, "not formed yet") {
 			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+// The router and the searches use the node's parts without a check, so no call may reach them before it has any.
+func TestClientsCallsBeforeFormation(t *testing.T) { virtual.Test(t, testClientsCallsBeforeFormation) }
+
+func testClientsCallsBeforeFormation(t *testing.T) {
+	c := &testCluster{t: t, dir: t.TempDir(), names: []string{"n1", "n2", "n3"}, nodes: map[string]*node.Node{}}
+	t.Cleanup(c.stop)
+	c.nodes["n1"] = testnode.Start(t, c.config("n1"))
+	conn, err := virtual.DialGRPC(c.nodes["n1"].Addresses().GRPC)
+	noError(t, err)
+	defer func() { _ = conn.Close() }()
+	deposit, err := anypb.New(eur(1))
+	noError(t, err)
+	ref, all := &writv1.EntityRef{Kind: "account", Id: "a"}, &writv1.Selection{Kind: "account"}
+	for _, consistency := range []writv1.Consistency{0, writv1.Consistency_STALE} {
+		for method, req := range map[string]any{
+			writv1.EntityService_Submit_FullMethodName:  &writv1.SubmitRequest{Entity: ref, IdempotencyKey: "k", Command: deposit},
+			writv1.EntityService_Outcome_FullMethodName: &writv1.OutcomeRequest{Entity: ref, IdempotencyKey: "k", CommandType: string(deposit.MessageName())},
+			writv1.EntityService_Read_FullMethodName:    &writv1.ReadRequest{Entity: ref, Consistency: consistency},
+			writv1.CatalogService_Show_FullMethodName:   &writv1.ShowRequest{Entity: ref, Consistency: consistency},
+			writv1.CatalogService_List_FullMethodName:   &writv1.ListRequest{Selection: all, Consistency: consistency, States: true},
+			writv1.CatalogService_Count_FullMethodName:  &writv1.CountRequest{Selection: all, Consistency: consistency},
+		} {
+			if err := conn.Invoke(t.Context(), method, req, &emptypb.Empty{}); status.Code(err) != codes.Unavailable {
+				t.Errorf("%s, %v: %v", method, consistency, err)
+			}
 		}
 	}
 }

@@ -1,10 +1,13 @@
 package node
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
+	"time"
 
 	"writ/actors/client"
+	"writ/base/syncutil"
 	"writ/internal/services/guarantee"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/shardmap"
@@ -38,31 +41,26 @@ func (n *Node) checkNewCluster() error {
 	return nil
 }
 
-// checkStart compares this node's settings with the cluster's, once the meta state is up to date. A
+// contractPoll is how often a starting node looks for the cluster's contract.
+const contractPoll = 100 * time.Millisecond
+
+// checkSettings compares this node's settings with the cluster's, once the meta state is up to date. A
 // difference only causes a warning. Exiting instead would take the whole cluster down when somebody edits a
-// configuration that all nodes share. The node does fail if the contract is invalid for its kinds.
-func (n *Node) checkStart() {
-	p := n.local.Parts()
-	if p == nil {
-		return
+// configuration that all nodes share. It returns an error if the contract is invalid for the node's kinds.
+func (n *Node) checkSettings(ctx context.Context) error {
+	state := n.local.CurrentMeta()
+	for ; state.GetContract() == nil || shardmap.Tree(state) == 0; state = n.local.CurrentMeta() {
+		if !syncutil.Sleep(ctx, contractPoll) {
+			return nil
+		}
 	}
-	// Call Ready before State, so that the state is not from before the meta replica became ready.
-	ready, _ := p.Meta.Ready()
-	if ready {
-		p.CaughtUp() // called for its side effect: it records that the node has caught up with the meta group
-	}
-	state := p.Meta.State()
 	contract, shards := state.GetContract(), uint32(shardmap.Tree(state))
-	if !ready || contract == nil || shards == 0 || n.agreed.Load() {
-		return
-	}
 	n.admin.SyncApps()
 	// Ignore an invalid contract while this node cannot load one of the deployed apps. The contract may name
 	// that app's kinds, which are then missing from the registry, and the node must still serve its other
 	// kinds.
 	if err := guarantee.CheckContract(contract, n.local.Registry); err != nil && n.apps.Lacking() == nil {
-		n.check(fmt.Errorf("contract: %w", err))
-		return
+		return fmt.Errorf("contract: %w", err)
 	}
 	if err := guarantee.Drift(contract, n.cfg.Window, n.cfg.RetryHorizon); err != nil {
 		n.log.Warn("this node's settings differ from the cluster's; the cluster's settings apply", slog.Any("reason", err))
@@ -71,5 +69,5 @@ func (n *Node) checkStart() {
 		n.log.Warn("this node's settings differ from the cluster's; the cluster's settings apply",
 			slog.String("reason", fmt.Sprintf("--shards is %d, but the cluster was formed with %d shards: remove the flag, and add shards with \"writ cluster split\"", n.cfg.Shards, shards)))
 	}
-	n.agreed.Store(true)
+	return nil
 }

@@ -85,7 +85,6 @@ type Node struct {
 
 	healthDue *time.Timer   // wakes syncHealth
 	routesDue chan struct{} // wakes spreadRoutes
-	agreed    atomic.Bool   // checkStart has accepted the cluster's contract
 	failed    chan error
 	cancel    context.CancelFunc
 	wg        sync.WaitGroup
@@ -142,12 +141,11 @@ func Start(starting context.Context, cfg Config) (*Node, error) {
 		n.wg.Go(func() { n.check(serveHTTP(port.server, n.keys.Network.Listen(bounded, tlsnet.HTTP))) })
 	}
 	n.wg.Go(func() { n.watchGossip(ctx) })
-	n.wg.Go(func() { n.spreadRoutes(ctx) })
 	n.wg.Go(func() { n.local.Mesh.Run(ctx) })
 	n.wg.Go(func() { n.metrics.History().Run(ctx, n.gauges) })
 	n.wg.Go(func() { n.check(n.form(ctx)) })
 	n.wg.Go(func() { n.syncHealth(ctx) })
-	n.wg.Go(func() { n.watcher.Run(ctx, n.checkStart) })
+	n.wg.Go(func() { n.watcher.Run(ctx) })
 	n.wg.Go(func() { n.sinks.WatchWorkers(ctx) })
 	n.wg.Go(func() { n.local.WatchDepartures(ctx, n.peers.OwnAttempts) })
 	n.wg.Go(func() { n.sources.Run(ctx) })

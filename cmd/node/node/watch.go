@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"writ/base/format"
+	"writ/internal/node/localnode"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding/shardmap"
 )
@@ -48,7 +49,7 @@ const gatherRoutes = 20 * time.Millisecond
 
 // spreadRoutes wakes the background components after routes have changed. It reacts to the first change at
 // once, and batches those that follow.
-func (n *Node) spreadRoutes(ctx context.Context) {
+func (n *Node) spreadRoutes(ctx context.Context, p *localnode.Parts) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -56,11 +57,9 @@ func (n *Node) spreadRoutes(ctx context.Context) {
 		case <-n.routesDue:
 		}
 		n.healthDue.Reset(0)
-		if p := n.local.Parts(); p != nil {
-			p.Runtime.RoutesChanged()
-			n.catalog.Poke()
-			p.Agent.Poke()
-		}
+		p.Runtime.RoutesChanged()
+		n.catalog.Poke()
+		p.Agent.Poke()
 		select {
 		case <-ctx.Done():
 			return

@@ -52,14 +52,12 @@ func NewWatcher(n WatcherConfig) *Watcher {
 	return w
 }
 
-// Run evaluates the preconditions of the exactly-once guarantee once per second, until the context ends. It
-// calls the given function after each evaluation.
-func (w *Watcher) Run(ctx context.Context, after func()) {
+// Run evaluates the preconditions of the exactly-once guarantee once per second, until the context ends.
+func (w *Watcher) Run(ctx context.Context) {
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()
 	for {
 		w.check(time.Now())
-		after()
 		select {
 		case <-ctx.Done():
 			return

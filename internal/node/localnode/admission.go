@@ -90,9 +90,6 @@ func (n *Node) StoredBytes(atCap bool) (sum uint64) {
 
 // Restore returns the latest restore of the cluster, or nil.
 func (p *Parts) Restore() *nodev1.Restore {
-	if p.Meta == nil {
-		return nil
-	}
 	return metastate.LatestRestore(p.Meta.State())
 }
 

@@ -33,7 +33,7 @@ func (n *Node) Searchable(shard uint32) (none query.Replica) {
 	return query.Replica{Store: r.Store(), Age: max(0, time.Since(st.AsOf)), Leaderless: st.Leader == ""}
 }
 
-// Executor passes routed calls to this node's runtime. Before the cluster is formed, it returns NOT_EXECUTED.
+// Executor passes routed calls to this node's runtime. Calls are routed by the shard map, which is empty until the node has its parts.
 type Executor struct{ node *Node }
 
 // Executor returns the route.Executor of this node.
@@ -42,9 +42,6 @@ func (n *Node) Executor() Executor { return Executor{n} }
 // Execute implements route.Executor.
 func (h Executor) Execute(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	p := h.node.Parts()
-	if p == nil {
-		return nil, h.node.ErrNotFormed()
-	}
 	if req.GetRead() != nil || req.GetOutcome() != nil {
 		h.node.Tasks.CountReads(1)
 	} else {
@@ -77,11 +74,7 @@ func (h Executor) Execute(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 
 // DeliverBatch implements route.Executor.
 func (h Executor) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered func(int, *nodev1.DeliverResponse, error)) error {
-	p := h.node.Parts()
-	if p == nil {
-		return h.node.ErrNotFormed()
-	}
-	return h.redirected(req.GetShard(), p.Runtime.DeliverBatch(ctx, req, answered))
+	return h.redirected(req.GetShard(), h.node.Parts().Runtime.DeliverBatch(ctx, req, answered))
 }
 
 // redirected adds the shard's current leader to a NOT_EXECUTED error, because the caller's routing table may

@@ -41,9 +41,6 @@ func (p *Parts) CaughtUp() (ok bool, reason string) {
 	if p.HasCaughtUp() {
 		return true, ""
 	}
-	if p.Meta == nil {
-		return false, "it is starting"
-	}
 	ok, reason = p.Meta.Ready()
 	if ok {
 		p.caughtUp.Store(true)
@@ -53,9 +50,6 @@ func (p *Parts) CaughtUp() (ok bool, reason string) {
 
 // Window returns how long a kind's idempotency keys are remembered. For "", it returns the contract's default.
 func (p *Parts) Window(kind string) time.Duration {
-	if p.Meta == nil {
-		return 0
-	}
 	// A node that was given a longer window must not forget keys after the cluster's.
 	stored := p.Meta.State().GetContract()
 	contract := nodev1.Contract{Window: max(stored.GetWindow(), int64(p.node.Window)), WindowByKind: stored.GetWindowByKind()}
