@@ -300,7 +300,7 @@ func (h *call) exchange(t *task) error {
 		if need := t.results[0].Need; need.Saga != nil {
 			err = t.addSaga(h.c, *need.Saga)
 		} else {
-			err = t.supply(h.c, need)
+			err = t.supply(h.c, need, time.Since(began) > readTime/2)
 		}
 		if err != nil {
 			return err
@@ -311,8 +311,9 @@ func (h *call) exchange(t *task) error {
 // maxSlowReads is the number of times that a worker may ask for table entries for one message even after
 // readTime has passed. A handler that exceeds both maxSlowReads and readTime fails with TOO_LARGE, because it
 // reads too much. If it exceeds only readTime, the delay is blamed on busy workers, and a timeout is
-// retryable. Each scattered lookup takes a round trip, and a busy machine must not refuse a hundred of them.
-const maxSlowReads = lastWholeCheck
+// retryable. Each scattered lookup takes a round trip, and a busy machine must not refuse a hundred of them,
+// nor the few that follow the last filling of gaps.
+const maxSlowReads = lastFill + 32
 
 // unavailable returns the retryable error for a message that no worker has answered. The error's reason is
 // normally NOT_YET, because NOT_EXECUTED would make the router try other nodes. A message from a timer gets

@@ -3,6 +3,7 @@ package remote
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sort"
 	"strings"
 
@@ -31,6 +32,8 @@ type page struct {
 	needed *keyRange
 	// allowed is the size that the page could have had, from which the next one grows.
 	allowed int
+	// isJoined is set if the page has been made of several and the gaps between them.
+	isJoined bool
 }
 
 // keyRange stands for the keys with from ≤ key < to. If the field "to" is empty, it has no end.
@@ -67,6 +70,14 @@ func (p *page) cut(r keyRange) page {
 		part.size += entrySize(e)
 	}
 	return part
+}
+
+// join returns the page together with one that begins at its end. All of it counts as read-ahead.
+func (p *page) join(next page) page {
+	return page{
+		table: p.table, from: p.from, to: next.to,
+		entries: slices.Concat(p.entries, next.entries), size: p.size + next.size - len(next.from) - stepOverhead, isJoined: true,
+	}
 }
 
 // shortened returns the needed part of the page, with up to n entries on either side of its first key.
@@ -151,9 +162,9 @@ func (t *task) addPending(stored model.StoredReplies, all bool) error {
 
 // supply extends the task with the data that the worker has asked for: a page of table entries, or all of the
 // entity's pending replies.
-func (t *task) supply(c *model.Run, need *workerproto.Need) error {
+func (t *task) supply(c *model.Run, need *workerproto.Need, isSlow bool) error {
 	if !need.Pending {
-		return t.supplyEntries(c.Tables(), need)
+		return t.supplyEntries(c.Tables(), need, isSlow)
 	}
 	if t.allPending != nil {
 		return errors.New("the worker asked for the pending replies, which it had got")

@@ -13,23 +13,26 @@ import (
 )
 
 // This file decides which table entries a worker gets when its handler misses one. Every miss sends all pages
-// again, so a lookup gets only its own entry, and pages grow only for consecutive keys. The pages of a task are
-// sorted, and do not overlap.
+// again, so a lookup gets only its own entry, and pages grow only for keys that lie close together. The pages of a
+// task are sorted, and do not overlap.
 
 const (
 	// rangeBytes is the size of the first page of a range, and lastBytes that of a reverse range.
 	rangeBytes, lastBytes = 512, 2 << 10
-	// nearBytes is how much may lie between a page and a key that counts as consecutive.
-	nearBytes = 1 << 10
+	// A key counts as consecutive if at most nearBytes lie between it and a page, or the page's size ÷ nearShare.
+	nearBytes, nearShare = 1 << 10, 6
 	// growth is the factor by which a page exceeds the one that it continues, up to maxPageBytes.
 	growth, maxPageBytes = 4, 1 << 20
-	// A table is sent whole once that is cheaper than the misses so far, whose cost is quadratic. That is
+	// The gaps between pages are filled once that is cheaper than the misses so far, whose cost is quadratic. That is
 	// checked whenever their number has doubled, within these bounds.
-	firstWholeCheck, lastWholeCheck = 8, 128
+	firstFill, lastFill = 8, 128
+	// One in wideGaps gaps may stay open, if it is wideGaps times as wide as the average that can be afforded.
+	wideGaps = 4
 )
 
-// supplyEntries extends the task with the entries that the worker has asked for.
-func (t *task) supplyEntries(tables model.Entries, need *workerproto.Need) error {
+// supplyEntries extends the task with the entries that the worker has asked for. isSlow says that its round
+// trips have already taken long.
+func (t *task) supplyEntries(tables model.Entries, need *workerproto.Need, isSlow bool) error {
 	key, err := t.frame.Bytes(need.From)
 	if err := cmp.Or(err, checkTable(need.Table)); err != nil {
 		return err
@@ -38,19 +41,29 @@ func (t *task) supplyEntries(tables model.Entries, need *workerproto.Need) error
 	if before, _ := r.around(from); before.covers(from) {
 		return fmt.Errorf("the worker asked for a key of table %s that it had got", need.Table)
 	}
-	t.misses++
-	if t.misses >= firstWholeCheck && t.misses <= lastWholeCheck && bits.OnesCount(uint(t.misses)) == 1 {
-		if done, err := r.addWhole(t.misses * t.misses * stepOverhead); done || err != nil {
-			return err
-		}
+	if err := r.addNeeded(from, need); err != nil {
+		return err
 	}
+	t.misses++
+	if t.misses >= firstFill && t.misses <= lastFill && bits.OnesCount(uint(t.misses)) == 1 {
+		cost := t.misses
+		if isSlow { // the handler does much work in each run, or its worker is far away
+			cost = lastFill
+		}
+		t.fillGaps(tables, cost*cost*stepOverhead)
+	}
+	return nil
+}
+
+// addNeeded adds the page, or the single entries, for one miss.
+func (r reader) addNeeded(from string, need *workerproto.Need) (err error) {
 	var p page
 	switch {
 	case len(need.Keys) > 1:
 		return r.addKeys(need.Keys)
 	case need.Reverse:
 		var to []byte
-		if to, err = t.frame.Bytes(*cmp.Or(need.To, &workerproto.Span{})); err == nil {
+		if to, err = r.task.frame.Bytes(*cmp.Or(need.To, &workerproto.Span{})); err == nil {
 			p, err = r.backward(string(to))
 		}
 	default:
@@ -60,7 +73,7 @@ func (t *task) supplyEntries(tables model.Entries, need *workerproto.Need) error
 		return err
 	}
 	r.place(p)
-	return t.fit(p.needed)
+	return r.task.fit(p.needed)
 }
 
 // reader reads one table for a task.
@@ -93,12 +106,12 @@ func (r reader) forward(key string, isRange bool) (page, error) {
 	if isRange {
 		size = rangeBytes
 	}
-	if before != nil && r.isNear(before.to, key) {
+	if before != nil && r.isNear(before, before.to, key) {
 		if isRange && before.to == key {
 			before.needed = &keyRange{before.from, before.to}
 		}
 		from, size = before.to, nextSize(before)
-	} else if after != nil && r.isNear(key, after.from) {
+	} else if after != nil && r.isNear(after, key, after.from) {
 		p, err := r.readBefore(after.from, nextSize(after))
 		if err != nil || p.covers(key) {
 			return p.neededAt(key), err
@@ -161,16 +174,21 @@ func (r reader) place(p page) {
 	r.task.addPages(p)
 }
 
-// isNear reports whether little lies between two keys. It ignores read errors, which come up again.
-func (r reader) isNear(from, to string) bool {
+// isNear reports whether little lies between two keys beside a page. It ignores read errors, which come up again.
+func (r reader) isNear(beside *page, from, to string) bool {
 	if from == to {
 		return true
 	}
-	p, err := readPage(r.tables, r.table, from, to, nearBytes)
+	p, err := readPage(r.tables, r.table, from, to, max(nearBytes, min(beside.size, maxPageBytes)/nearShare))
 	return err == nil && p.to == to
 }
 
+// nextSize returns the size of the page that continues one. The handler's keys may well end near a joined page, and too
+// much read-ahead would make fit drop that.
 func nextSize(p *page) int {
+	if p.isJoined {
+		return min(max(2*p.size/nearShare, 2*nearBytes), maxPageBytes)
+	}
 	return min(max(growth*p.size, growth*p.allowed, 2*nearBytes), maxPageBytes)
 }
 
@@ -210,20 +228,37 @@ func (r reader) addKeys(spans []workerproto.Span) error {
 	return r.task.fit(nil)
 }
 
-// addWhole replaces the table's pages by the whole table, if that has at most the given size and fits.
-func (r reader) addWhole(size int) (done bool, _ error) {
-	t := r.task
-	p, err := readPage(r.tables, r.table, "", "", size)
-	if err != nil || p.to != "" {
-		return false, err
+// fillGaps joins the pages by reading what lies between them, if most gaps together have at most the given size. Many
+// lookups in a small table, or in one part of a large table, then end their round trips. It ignores read errors.
+func (t *task) fillGaps(tables model.Entries, size int) {
+	var pages []page
+	widest, open, joins := wideGaps*size/t.misses, 0, false
+	for i, p := range t.pages {
+		next := "" // the table's end
+		if i+1 < len(t.pages) && t.pages[i+1].table == p.table {
+			next = t.pages[i+1].from
+		}
+		hasGap := p.to != next && (next != "" || p.needed != nil) // leave out a table that the handler does not read
+		if joins {
+			p, pages = pages[len(pages)-1].join(p), pages[:len(pages)-1]
+		}
+		joins = joins && p.to == next && next != ""
+		if hasGap {
+			if gap, err := readPage(tables, p.table, p.to, next, widest); err == nil && gap.to == next && gap.size <= widest {
+				p, size, joins = p.join(gap), size-gap.size, next != ""
+			} else {
+				open++
+			}
+		}
+		if size < 0 || open > t.misses/wideGaps {
+			return
+		}
+		pages = append(pages, p)
 	}
-	pages := append(slices.DeleteFunc(slices.Clone(t.pages), func(p page) bool { return p.table == r.table }), p)
-	fits := checkRead(measure(pages, t.pendingBytes)) == nil
-	if fits {
+	if checkRead(measure(pages, t.pendingBytes)) == nil {
 		t.pages = nil
 		t.addPages(pages...)
 	}
-	return fits, nil
 }
 
 func comparePages(a, b page) int {

@@ -27,6 +27,7 @@ type asker struct {
 	sent  int
 	// former leaves out Need.Keys, as the libraries of 0.13.0 do.
 	former bool
+	isSlow bool
 }
 
 func (a *asker) ask(from string, keys []string, to *string) error {
@@ -41,7 +42,7 @@ func (a *asker) ask(from string, keys []string, to *string) error {
 		need.To = new(f.Add([]byte(*to)))
 	}
 	a.task.frame = &received{Frame: f}
-	err := a.task.supplyEntries(a.table, need)
+	err := a.task.supplyEntries(a.table, need, a.isSlow)
 	for i, p := range a.task.pages {
 		if i > 0 && (a.task.pages[i-1].to == "" || a.task.pages[i-1].to > p.from) {
 			return fmt.Errorf("the page from %q overlaps the one before it", p.from)
@@ -135,8 +136,33 @@ func TestReadAhead(t *testing.T) {
 		t.Parallel()
 		a := asker{table: evenTable(5000)}
 		a.get(t, randomKeys(2, 3000, 5000))
-		if a.task.misses > 64 {
+		if a.task.misses > 70 {
 			t.Errorf("they take %d round trips", a.task.misses)
+		}
+	})
+	t.Run("many lookups in parts of a large table get those parts", func(t *testing.T) {
+		t.Parallel()
+		var spaced, twoParts []string
+		for i, key := range randomKeys(6, 1000, 5000) {
+			spaced, twoParts = append(spaced, numbered(size+40*i)), append(twoParts, fmt.Sprintf("0%d%s", 1+i%2*2, key[2:]))
+		}
+		backwards, part := slices.Clone(spaced), randomKeys(7, 1000, 15_000)
+		slices.Reverse(backwards)
+		for name, c := range map[string]struct {
+			keys   []string
+			isSlow bool
+			most   int
+		}{
+			"evenly spaced": {spaced, false, 40}, "backwards": {backwards, false, 40}, "sorted": {slices.Sorted(slices.Values(randomKeys(8, 500, 20_000))), false, 70},
+			"random": {part, false, maxSlowReads}, "two parts": {twoParts, false, maxSlowReads}, "a slow handler": {part, true, 20},
+		} {
+			for _, former := range []bool{false, true} {
+				a := asker{table: large, former: former, isSlow: c.isSlow}
+				a.get(t, c.keys)
+				if a.task.misses > c.most {
+					t.Errorf("%s: they take %d round trips, want at most %d", name, a.task.misses, c.most)
+				}
+			}
 		}
 	})
 	t.Run("several keys take one round trip", func(t *testing.T) {
