@@ -45,6 +45,9 @@ class Node(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         test, address = self.server.test, int(self.path[1])
+        if not self.path.endswith(":routes"):
+            test.arrivals.append(("", address))
+            return self.respond(200, {"state": {}, "version": 1})
         test.lookups.append(address)
         self.respond(*test.routes(address))
 
@@ -99,7 +102,8 @@ class SyncRoutesTest(unittest.TestCase):
 
     def learn(self) -> None:
         """Returns once the first lookups have ended."""
-        self.path_of(IDS[0])
+        with patch.object(_routes, "_LOOKUP_CALLS", 0):
+            self.path_of(IDS[0])
         until(lambda: all(address.name for address in self.client._cluster.routes._addresses))
 
     def ask_often(self) -> None:
@@ -126,7 +130,22 @@ class SyncRoutesTest(unittest.TestCase):
             self.is_direct()
         self.assertEqual(self.lookups, [])
 
+    def test_a_client_with_few_calls_opens_no_further_connection(self) -> None:
+        for _ in range(_routes._LOOKUP_CALLS - 1):
+            self.path_of(IDS[0])
+        self.assertEqual(self.lookups, [])
+        until(self.is_direct)
+
+    def test_stale_reads_stay_with_one_replica(self) -> None:
+        self.learn()
+        replica = self.client._cluster.preferred
+        for id in IDS:
+            self.path_of(id)
+            self.finish(self.client.read("meter", id, stale=True))
+            self.assertEqual([address for _, address in self.arrivals], [leader_of(id), replica])
+
     def test_no_call_waits_for_a_lookup(self) -> None:
+        self.ask_often()
         self.routes = lambda _: self.thaw.wait() and (503, {})
         self.assertEqual(len(self.path_of(IDS[0])), 1)
         until(lambda: len(self.lookups) == 3)

@@ -145,17 +145,15 @@ def _reply(body: Body, name: str) -> Reply:
 
 def read(kind: str, id: str, min_version: int | None, stale: bool) -> Request[Reply]:
     path = _path(kind, id, min_version=min_version, stale=stale)
-    subject, waits = (f"{kind}/{id}", ""), bool(min_version)
-    return Request("GET", path, lambda b, _: _reply(b, "state"), subject=subject, entity=(kind, id), waits=waits)
+    subject, entity, waits = (f"{kind}/{id}", ""), None if stale else (kind, id), bool(min_version)
+    return Request("GET", path, lambda b, _: _reply(b, "state"), subject=subject, entity=entity, waits=waits)
 
 
 def query(kind: str, id: str, query: object, fields: object, min_version: int | None, stale: bool) -> Request[Reply]:
     name, body = _message(query, fields)
     path = _path(kind, id, name, "query", min_version=min_version, stale=stale)
-    subject, waits = (f"{kind}/{id}", ""), bool(min_version)
-    return Request(
-        "POST", path, lambda b, _: _reply(b, "reply"), {}, body, subject=subject, entity=(kind, id), waits=waits
-    )
+    subject, entity, waits = (f"{kind}/{id}", ""), None if stale else (kind, id), bool(min_version)
+    return Request("POST", path, lambda b, _: _reply(b, "reply"), {}, body, subject=subject, entity=entity, waits=waits)
 
 
 def _selection(s: Selection) -> dict[str, str | int | None]:

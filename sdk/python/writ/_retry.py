@@ -82,7 +82,7 @@ class Cluster:
             tls = TlsFiles()
         self.nodes = [_parse_node(url, tls) for url in urls]
         self.preferred = random.randrange(len(self.nodes))
-        """The node that has answered last. It gets the calls whose leader is not known."""
+        """The node for calls that need no leader, or whose leader is not known. It is the last to have answered one."""
         self.routes = Routes(len(self.nodes))
         self.budget, self.outcome_budget = RetryBudget(), RetryBudget()
         self.headers = {"Content-Type": "application/json"}
@@ -152,7 +152,7 @@ class Request[T]:
     subject: tuple[str, str] = ("", "")
     """What the response must repeat: the entity as kind/id, and the key."""
     entity: tuple[str, str] | None = None
-    """The kind and the id whose leader should get the request."""
+    """The kind and the id whose leader should get the request. A stale read has none, and can go to any replica."""
     waits: bool = False
     """Whether it waits for a version, so that a late answer says nothing about the node."""
 
@@ -245,8 +245,8 @@ class Call[T]:
         self._renewed = False  # set if that replaces one for which the previous attempt was refused
         self._cluster = cluster
         self._simulated = cluster.virtual_time() is not None
-        leader = cluster.routes.leader(*request.entity) if request.entity else None
-        self._index = cluster.routes.pick(cluster.preferred if leader is None else leader)
+        self._leader = cluster.routes.leader(*request.entity) if request.entity else None
+        self._index = cluster.routes.pick(cluster.preferred if self._leader is None else self._leader)
         self._awaited: int | None = None  # the node whose silence the current attempt measures
         self._deadline = time.monotonic() + timeout
         self._attempts = 0
@@ -348,7 +348,8 @@ class Call[T]:
         return (result,)
 
     def succeeded(self) -> None:
-        self._cluster.preferred = self._index
+        if self._index != self._leader:  # or stale reads would change their replica, and often go back in time
+            self._cluster.preferred = self._index
         self._answered()
 
     def refused(self, response: Response) -> Iterator[float]:

@@ -16,7 +16,7 @@ _AVOID = 1.0
 # An address that leaves all attempts unanswered for this long is avoided until one ends. A lost machine never answers.
 _SILENCE = 0.5
 # Lookups are at least this many seconds apart. Each opens a connection, so that it can reveal a balancer. Therefore
-# they are also this many calls apart, unless an attempt has failed.
+# they also wait for this many calls, unless an attempt has failed. A client that makes only a few calls asks nobody.
 _LOOKUP_PAUSE, _LOOKUP_CALLS = 1.0, 100
 # An address is not asked for this long while its lookup runs, or after it has refused one, as a node of 0.13.0 does.
 _LONG_PAUSE = 30.0
@@ -51,7 +51,7 @@ class Routes:
         self._addresses = [_Address() for _ in range(addresses)]
         self._tenant = ""
         self._leaders: list[str] = []  # of equally wide hash ranges
-        self._calls = _LOOKUP_CALLS  # since the last lookups
+        self._calls = 0  # since the last lookups
         self._next_lookup = -math.inf if addresses > 1 else math.inf
         self._turn = 0
 

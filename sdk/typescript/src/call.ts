@@ -41,7 +41,7 @@ export interface Request {
   issuedAt?: Date | undefined;
   /** What the response must repeat: the entity as kind/id, and the key. */
   subject?: readonly [string, string] | undefined;
-  /** The kind and the id whose leader should get the request. */
+  /** The kind and the id whose leader should get the request. A stale read has none, and can go to any replica. */
   entity?: readonly [string, string] | undefined;
   /** Whether it waits for a version, so that a late answer says nothing about the node. */
   waits?: boolean | undefined;
@@ -59,6 +59,8 @@ export class Call {
   /** Set if that replaces one for which the previous attempt was refused. */
   protected renewed = false;
   protected index: number;
+  /** The address of the entity's leader when the call began, if that was known. */
+  private firstLeader: number | undefined;
   protected readonly deadline: number;
   private attemptMs = MIN_ATTEMPT_MS;
   protected pauseMs = MIN_PAUSE_MS;
@@ -168,7 +170,8 @@ export class Call {
   }
 
   private firstNode(): number {
-    return this.cluster.routes.pick(this.leader() ?? this.cluster.preferred);
+    this.firstLeader = this.leader();
+    return this.cluster.routes.pick(this.firstLeader ?? this.cluster.preferred);
   }
 
   private nextNode({ reason, metadata }: Problem): number {
@@ -223,7 +226,7 @@ export class Call {
   }
 
   succeeded(): void {
-    this.cluster.preferred = this.index;
+    if (this.index !== this.firstLeader) this.cluster.preferred = this.index; // or stale reads would change their replica, and often go back in time
     this.answered();
   }
 

@@ -238,7 +238,8 @@ export class Client {
 
   private async fetchValue<V>(segments: string[], request: Omit<Request, "path">, options: T.ReadOptions, convert: (body: JsonObject) => V): Promise<T.Reply<V>> {
     const path = pathOf(segments) + search({ min_version: options.minVersion, stale: options.stale });
-    const call = new Call(this.cluster, { ...request, path, ...about(segments, ""), waits: Boolean(options.minVersion) }, options), body = await call.run("version");
+    const { subject, entity } = about(segments, ""), waits = Boolean(options.minVersion);
+    const call = new Call(this.cluster, { ...request, path, subject, entity: options.stale ? undefined : entity, waits }, options), body = await call.run("version");
     const reply = { value: call.decode(() => convert(body)), version: Number(body.version), exists: body.exists === true };
     return typeof body.exists === "boolean" ? reply : Object.defineProperty(reply, "exists", { get: existenceUnknown, enumerable: false });
   }

@@ -25,7 +25,7 @@ export class Cluster {
   readonly outcomeBudget = new RetryBudget();
   readonly timeoutMs: number;
   readonly routes: Routes;
-  /** The index of the node that answered last. It gets the calls whose leader is not known. */
+  /** The index of the node for calls that need no leader, or whose leader is not known. It is the last to have answered one. */
   preferred: number;
   /** The latest tenant that a node has named, unless the client names one itself. */
   ownTenant: TokenTenant | undefined;

@@ -68,7 +68,7 @@ interface RequestOptions extends TlsOptions {
 }
 
 interface Http {
-  Agent: new (options: { keepAlive: boolean; timeout?: number }) => Agent;
+  Agent: new (options: { keepAlive: boolean; timeout?: number; maxFreeSockets?: number }) => Agent;
   request(options: RequestOptions): Request;
   request(url: string, options: RequestOptions): Request;
   createServer(listener: (request: unknown, response: { writeHead(status: number): { end(): void } }) => void): Server;

@@ -6,8 +6,8 @@ import { MAX_NAMES, entityHash } from "./xxhash.js";
 const AVOID_MS = 1000;
 // An address that leaves all attempts unanswered for this long is avoided until one ends. A lost machine never answers.
 const SILENCE_MS = 500;
-// Lookups are at least this far apart. Each opens a connection, so that it can reveal a balancer. Therefore they are also
-// this many calls apart, unless an attempt has failed.
+// Lookups are at least this far apart. Each opens a connection, so that it can reveal a balancer. Therefore they also wait
+// for this many calls, unless an attempt has failed. A client that makes only a few calls asks nobody.
 const LOOKUP_PAUSE_MS = 1000, LOOKUP_CALLS = 100;
 // An address is not asked for this long while its lookup runs, or after it has refused one, as a node of 0.13.0 does.
 const LONG_PAUSE_MS = 30_000;
@@ -32,7 +32,7 @@ export class Routes {
   /** The leader of each of the equally wide hash ranges. */
   private leaders: string[] = [];
   /** The calls since the last lookups. */
-  private calls = LOOKUP_CALLS;
+  private calls = 0;
   private nextLookup: number;
   private turn = 0;
 

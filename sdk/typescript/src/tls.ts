@@ -62,13 +62,16 @@ function holdsCertificates({ X509Certificate }: Modules["crypto"], pem = ""): bo
 }
 
 const NO_FILES: TlsOptions = {};
+/** Clients without files share their connections, as with fetch, so that a program can create one for each request. */
+const commonPools = new Map<string, Pool>();
+const MAX_POOLS = 1024;
 
 /**
  * Returns a transport that takes far less CPU time than fetch. It uses no proxy, and follows the files, whereas the fetch
  * of Node.js reads its authorities only when the process starts.
  */
 export function viaHttp(files: TlsFiles | undefined): Transport {
-  const pools = new Map<string, Pool>();
+  const pools = files ? new Map<string, Pool>() : commonPools;
   let current = files ? undefined : () => NO_FILES;
   return (node, request, attempt) => {
     try {
@@ -78,7 +81,10 @@ export function viaHttp(files: TlsFiles | undefined): Transport {
     }
     const tls = current();
     let pool = pools.get(node);
-    if (pool?.tls !== tls) pools.set(node, (pool = new Pool(node, tls))); // the former one's connections expire
+    if (pool?.tls !== tls) {
+      if (pools.size >= MAX_POOLS) pools.clear();
+      pools.set(node, (pool = new Pool(node, tls))); // the connections of former pools expire
+    }
     return pool.send(request, attempt);
   };
 }
@@ -98,7 +104,7 @@ class Pool {
     this.host = hostname.replace(/^\[|\]$/g, "");
     this.port = Number(port) || (secure ? 443 : 80);
     this.prefix = pathname === "/" ? "" : pathname;
-    this.shared = new this.http.Agent({ keepAlive: true, timeout: IDLE_MS });
+    this.shared = new this.http.Agent({ keepAlive: true, timeout: IDLE_MS, maxFreeSockets: Infinity });
     this.unshared = new this.http.Agent({ keepAlive: false });
     this.shared.createConnection = this.unshared.createConnection = (_, done) => {
       dial(this.host, this.port, secure ? tls : undefined).then((socket) => done(null, socket), done);

@@ -26,11 +26,12 @@ async function until(holds) {
 
 /** Starts a server, and a client with some addresses of it. The first segment of the path is the number of the address. */
 async function cluster(t, addresses = 3, options = {}) {
-  const c = { lookups: [], arrivals: [], fetched: [], routes: routesOf, answer: () => OUTCOME };
+  const c = { lookups: [], arrivals: [], connections: 0, fetched: [], routes: routesOf, answer: () => OUTCOME };
   const server = createServer(async (request, response) => {
     const path = new URL(request.url, "http://node").pathname, address = Number(path[1]), body = await text(request);
     const respond = (status, ...bodies) => response.writeHead(status).end(bodies.map((each) => `${JSON.stringify(each)}\n`).join(""));
-    if (request.method === "GET") return c.lookups.push(address) && respond(...(await c.routes(address)));
+    if (path.endsWith(":routes")) return c.lookups.push(address) && respond(...(await c.routes(address)));
+    if (request.method === "GET") return c.arrivals.push(["", address]) && respond(200, { state: {}, version: 1 });
     const ids = path.endsWith(":batch") ? body.trim().split("\n").map((line) => JSON.parse(line).id) : [path.split("/")[4]];
     c.arrivals.push(...ids.map((id) => [id, address]));
     c.fetched.push("sec-fetch-mode" in request.headers);
@@ -40,6 +41,7 @@ async function cluster(t, addresses = 3, options = {}) {
     response.setHeader("Content-Type", "application/x-ndjson");
     respond(200, ...ids.map((_, i) => ({ line: i + 1, ...answer })));
   });
+  server.on("connection", () => c.connections++);
   await once(server.listen(0, "127.0.0.1"), "listening");
   t.after(() => server.close().closeAllConnections());
   c.nodes = range(addresses).map((address) => `http://127.0.0.1:${server.address().port}/${address}`);
@@ -50,7 +52,8 @@ async function cluster(t, addresses = 3, options = {}) {
     for (const id of ids) await c.client.submit("meter", id, "Use");
     return c.arrivals.map(([, address]) => address).join("");
   };
-  c.learn = () => c.pathOf(IDS[0]).then(() => until(() => c.client.cluster.routes.addresses.every(({ name }) => name)));
+  c.askNext = () => Object.assign(c.client.cluster.routes, { calls: Infinity });
+  c.learn = () => c.askNext() && c.pathOf(IDS[0]).then(() => until(() => c.client.cluster.routes.addresses.every(({ name }) => name)));
   /** Makes calls, each of which may start lookups, until a condition holds. */
   c.askUntil = (holds) => until(async () => {
     Object.assign(c.client.cluster.routes, { calls: Infinity, nextLookup: 0 });
@@ -87,6 +90,7 @@ test("a part with some outcomes lets the next one follow", async (t) => {
 
 test("a client with one address, or with a fetch that is not that of Node.js, never asks", async (t) => {
   const clusters = [await cluster(t, 1), await cluster(t, 3, { fetch })], wrapped = await cluster(t), real = fetch;
+  for (const c of [...clusters, wrapped]) c.askNext();
   for (const c of clusters) await c.pathOf(...IDS, ...IDS);
   t.mock.method(globalThis, "fetch", (...args) => real(...args)); // as in a browser
   await wrapped.pathOf(...IDS, ...IDS);
@@ -98,10 +102,40 @@ test("neither a call nor the process waits for a lookup", async (t) => {
   c.routes = () => new Promise(() => undefined);
   c.answer = () => until(() => c.lookups.length === 3).then(() => OUTCOME);
   const program = `import { Client } from "writ";
-    await new Client().submit("meter", "a", "Use");
+    const client = new Client();
+    client.cluster.routes.calls = Infinity;
+    await client.submit("meter", "a", "Use");
     setImmediate(() => console.log(process.getActiveResourcesInfo().filter((name) => /TCP|Timeout/.test(name))));`;
   const options = { cwd: import.meta.dirname, env: { WRIT_URL: c.nodes.join() } };
   equal((await promisify(execFile)(process.execPath, ["--input-type=module", "-e", program], options)).stdout, "[]\n");
+});
+
+test("a client for each call needs no connection of its own, and only a busy client asks", async (t) => {
+  const c = await cluster(t);
+  for (const i of range(20)) await new Client({ nodes: c.nodes }).submit("meter", `m${i}`, "Use");
+  ok(c.connections <= c.nodes.length, `${c.connections} connections`);
+  await until(async () => (await c.pathOf(...IDS)) === "012");
+});
+
+test("a burst of calls reuses the connections of the one before", async (t) => {
+  const c = await cluster(t, 1), burst = 260; // node:http would keep 256
+  for (const round of [1, 2]) {
+    const { promise, resolve } = Promise.withResolvers();
+    c.answer = () => (c.arrivals.length === round * burst && resolve(OUTCOME)) || promise;
+    await Promise.all(range(burst).map((i) => c.client.submit("meter", `m${i}`, "Use")));
+  }
+  equal(c.connections, burst);
+});
+
+test("stale reads stay with one replica", async (t) => {
+  const c = await cluster(t);
+  await c.learn();
+  const replica = c.client.cluster.preferred;
+  for (const id of IDS) {
+    await c.pathOf(id);
+    await c.client.read("meter", id, { stale: true });
+    deepEqual(c.arrivals.map(([, address]) => address), [leaderOf(id), replica]);
+  }
 });
 
 test("an old node is asked once", async (t) => {
