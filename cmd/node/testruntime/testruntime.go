@@ -70,7 +70,8 @@ type header struct {
 	Body    workerproto.Span  `json:"body,omitzero"`
 }
 
-// options is a part of the test's first frame.
+// options is a part of the test's first frame. Each "done" frame repeats it, because a project's copy of the library may
+// check that this binary knows the options.
 type options struct {
 	SinkFunctions bool `json:"sink_functions,omitempty"`
 	Explore       bool `json:"explore,omitempty"`
@@ -208,7 +209,7 @@ func (s *session) begin(t *testing.T, w *entitytest.World) {
 func (s *session) serve(t *testing.T, w *entitytest.World) {
 	t.Helper()
 	for done := (&frame{}); ; {
-		done.Type, done.Micros, done.Left = "done", time.Now().UnixMicro(), s.left
+		done.Type, done.Micros, done.Left, done.options = "done", time.Now().UnixMicro(), s.left, s.options
 		req, err := s.exchange(done)
 		if errors.Is(err, io.EOF) { // the test has failed, and reads the report
 			t.FailNow()
