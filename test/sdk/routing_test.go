@@ -81,7 +81,9 @@ func TestRouting(t *testing.T) {
 
 	r.tooOld.Store(true)
 	stop = r.startClients(dir, addresses)
-	r.await("calls to nodes without the route", func([]arrival) error { return nil })
+	for range 3 { // a client asks once it has made 100 calls
+		r.await("calls to nodes without the route", func([]arrival) error { return nil })
+	}
 	stop()
 	if got, most := r.refusedLookups.Load(), int64(4*len(r.clients)); got == 0 || got > most {
 		t.Errorf("the nodes without the route were asked %d times, want once for each client and address: %d", got, most)
