@@ -401,12 +401,15 @@ func (w *world) shiftClocks(r *rand.Rand, duration time.Duration, machines ...*m
 	if overlaps { // together, the steps can last long enough to be accepted
 		w.noteWrongClocks()
 	}
-	began, endDistrust := time.Now(), func() {}
+	began := time.Now()
 	if len(machines) == len(w.nodes) {
-		endDistrust = w.begin(allClocksWrong)
+		w.begin(allClocksWrong)
+	}
+	if slices.ContainsFunc(w.nodes, func(m *machine) bool { return m.clockError.Load() == 0 }) { // two steps can cancel out
+		w.endAll(allClocksWrong)
 	}
 	correct := sync.OnceFunc(func() {
-		endDistrust()
+		w.endAll(allClocksWrong)
 		for _, m := range machines {
 			m.clockError.Add(-int64(step))
 		}
