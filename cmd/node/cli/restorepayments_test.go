@@ -299,6 +299,60 @@ func TestASinkFunctionKeepsItsKeysAcrossRestores(t *testing.T) {
 	})
 }
 
+// The backup holds a webhook that the old cluster goes on to execute. The restored one executes it too, by itself.
+func TestAHeldWebhookIsNotPaidTwiceAfterARestore(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		var open atomic.Bool
+		kinds := func() []entity.Definer {
+			k := entity.NewKind[*testingv1.Sum]("payer")
+			entity.Handle(k, func(c *entity.Context, s *testingv1.Sum, told *testingv1.Told) (*testingv1.Sum, error) {
+				if !open.Load() {
+					return nil, c.NotYet(time.Second, "CLOSED", "the shop is closed")
+				}
+				c.Emit(entity.To("cash", c.ID()), told)
+				return s, nil
+			})
+			return []entity.Definer{k}
+		}
+		books, secrets := (&processor{keys: map[string]bool{}, booked: map[string]int{}}).fork(t, 0)
+		awaitBookings := func(id string) {
+			testutil.WaitFor(t, func(context.Context) (_ any, err error) {
+				books.mu.Lock()
+				defer books.mu.Unlock()
+				if books.booked[id] == 0 {
+					err = errors.New("it is not booked")
+				}
+				return nil, err
+			})
+		}
+		const definition = `{"webhook": {"secret": "secret:hub", "signature": "github", "retry_horizon": "1h"},
+			"routes": {"*": {"kind": "payer", "command": "writ.testing.v1.Told", "id": "/id", "fields": {"text": "/id"}}}}`
+		send := func(to operated, id string) {
+			to.SetSecret("hub", hubSecret)
+			_, _, err := (&hub{t: t, definition: definition}).send(to.Addresses("n1").HTTP, id, "")
+			noError(t, err)
+		}
+		old, archive := operate(t, 1, kinds, secrets), t.TempDir()
+		old.SetSecret("hub", hubSecret)
+		old.define("sinks", `{"cash": {"http": {"url": "secret:processor", "unknown": "park"}}}`)
+		old.define("sources", `{"hub": `+definition+`}`)
+		send(old, "held")
+		old.backUp(archive)
+		open.Store(true)
+		awaitBookings("held")
+		old.Kill("n1")
+
+		dir, _ := restoreBackup(t, archive)
+		restored := operate(t, 1, kinds, on(dir), secrets)
+		restored.writ("cluster", "resume", "--wait", "0s")
+		send(restored, "new")
+		awaitBookings("new")
+		if parked := restored.awaitRest(); parked["cash"] != 1 || books.booked["held"] != 1 {
+			t.Errorf("parked lanes: %v; bookings: %v", parked, books.booked)
+		}
+	})
+}
+
 // Commands, timers and a source lead to payments. CHAOS_SEED repeats the payments and faults of a run.
 func TestRandomRestoresBookNoPaymentTwice(t *testing.T) {
 	skipIfShort(t)

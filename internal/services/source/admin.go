@@ -175,7 +175,7 @@ func (s *Sources) retry(ctx context.Context, d *definition, p *sourcev1.Problem)
 	}
 	// Submit the webhook's command under its original idempotency key, so that a later retry by the sender is
 	// still recognized as a duplicate.
-	h, err := s.deliver(ctx, d, id, record, false)
+	h, err := s.deliver(ctx, d, id, record, p.GetAt(), false)
 	if err != nil {
 		retried.Problem = s.unfinished(id, record, err)
 		if unknown := retried.GetProblem().OutcomeUnknown; unknown == nil || *unknown {

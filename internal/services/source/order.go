@@ -35,18 +35,19 @@ var errIntakeSilent = errors.New("the source's held webhooks cannot be read")
 func (s *Sources) deliverInOrder(ctx context.Context, d *definition, id string, record connectors.Record) (*hook, error) {
 	queues := s.heldQueues(ctx, d, writv1.Consistency_LINEARIZABLE, intakePatience)
 	if len(queues) == 0 {
-		return s.deliver(ctx, d, id, record, false)
+		return s.deliver(ctx, d, id, record, nil, false)
 	}
 	t, err := s.translate(d, record)
 	if err != nil && !unreadable(err) {
 		return nil, err
 	}
 	if err != nil || t.route == nil { // no handler will get it
-		return s.deliver(ctx, d, id, record, false)
+		return s.deliver(ctx, d, id, record, nil, false)
 	}
-	blocked := s.attemptInOrder(ctx, d, heldBefore(queues, t.entity(), webhookIdentity(id)), intakePatience)
+	earlier, own := heldBefore(queues, t.entity(), webhookIdentity(id))
+	blocked := s.attemptInOrder(ctx, d, earlier, intakePatience)
 	if blocked == nil || errors.Is(blocked, errIntakeSilent) && ctx.Err() == nil {
-		return s.deliver(ctx, d, id, record, false)
+		return s.deliver(ctx, d, id, record, own.GetAt(), false)
 	}
 	if isOverload(blocked) && !d.sendsOnce() {
 		return nil, blocked
@@ -58,20 +59,20 @@ func (s *Sources) deliverInOrder(ctx context.Context, d *definition, id string, 
 	case outcome == nil:
 		return nil, model.Errorf(model.NotYet, why).With(model.WaitsFor, earlierWebhook).Retry(shortestPause)
 	}
-	return s.deliver(ctx, d, id, record, false) // it only replays the outcome
+	return s.deliver(ctx, d, id, record, nil, false) // it only replays the outcome
 }
 
-// heldBefore returns the webhooks that precede one for an entity. A redelivery of a held webhook keeps its place.
-func heldBefore(queues []heldQueue, to model.Address, identity []byte) []*sourcev1.Problem {
+// heldBefore returns the webhooks that precede one for an entity. If that is held too, it keeps its place, and is returned.
+func heldBefore(queues []heldQueue, to model.Address, identity []byte) (earlier []*sourcev1.Problem, itself *sourcev1.Problem) {
 	i := slices.IndexFunc(queues, func(q heldQueue) bool { return q.entity == to })
 	if i < 0 {
-		return nil
+		return nil, nil
 	}
 	held := queues[i].webhooks
 	if own := slices.IndexFunc(held, func(p *sourcev1.Problem) bool { return bytes.Equal(p.GetIdentity(), identity) }); own >= 0 {
-		return held[:own]
+		return held[:own], held[own]
 	}
-	return held
+	return held, nil
 }
 
 // attemptInOrder attempts each of an entity's held webhooks once. It stops with the error of the first that cannot reach its

@@ -198,7 +198,7 @@ func (s *Sources) attempt(ctx context.Context, d *definition, held *sourcev1.Pro
 		return nil
 	}
 	id, record := string(held.GetOriginal().GetWebhookId()), recordOf(held)
-	h, err := s.deliver(ctx, d, id, record, true)
+	h, err := s.deliver(ctx, d, id, record, held.GetAt(), true)
 	ctx, cancel = context.WithTimeout(ctx, patience)
 	defer cancel()
 	if err == nil {

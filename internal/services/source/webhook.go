@@ -12,7 +12,10 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"writ/base/commandjson"
+	"writ/base/metastate"
 	"writ/base/model"
 	"writ/base/rpc"
 	"writ/connectors"
@@ -175,8 +178,8 @@ func (s *Sources) storedWebhook(id string, record connectors.Record) *sourcev1.R
 }
 
 // deliver submits the command of a webhook. It returns an error only for a temporary failure. With noWait, a pending
-// reply is such a failure.
-func (s *Sources) deliver(ctx context.Context, d *definition, id string, record connectors.Record, noWait bool) (*hook, error) {
+// reply is such a failure. storedAt is nil unless the intake holds or lists the webhook.
+func (s *Sources) deliver(ctx context.Context, d *definition, id string, record connectors.Record, storedAt *timestamppb.Timestamp, noWait bool) (*hook, error) {
 	t, err := s.translate(d, record)
 	key, original := webhookKey(d.intake.ID, id, t.key), s.storedWebhook(id, record)
 	h := &hook{key: key, report: &sourcev1.Report{Retention: d.retention, Outcome: sourcev1.Report_IGNORED, Identity: webhookIdentity(id), Key: t.scopedKey(key)}}
@@ -186,7 +189,7 @@ func (s *Sources) deliver(ctx context.Context, d *definition, id string, record 
 	if err == nil {
 		h.command = d.carried(t, record.Name)
 		h.command.Original = original
-		h.answer, err = s.send(ctx, d.intake, key, h.command, noWait)
+		h.answer, err = s.send(ctx, d.intake, key, h.command, storedAt, noWait)
 	}
 	if err != nil && !unreadable(err) {
 		return nil, err
@@ -249,10 +252,15 @@ func webhookKey(source, id, key string) string {
 	return source + "/" + key
 }
 
-func (s *Sources) send(ctx context.Context, intake model.Ref, key string, c *sourcev1.Command, noWait bool) (*writv1.SubmitResponse, error) {
-	res, err := s.cfg.Service.SubmitAs(ctx, intake.Tenant, model.Caller{Source: intake.ID}, &writv1.SubmitRequest{
+func (s *Sources) send(ctx context.Context, intake model.Ref, key string, c *sourcev1.Command, storedAt *timestamppb.Timestamp, noWait bool) (*writv1.SubmitResponse, error) {
+	req := &writv1.SubmitRequest{
 		Entity: &writv1.EntityRef{Kind: c.GetKind(), Id: c.GetId()}, IdempotencyKey: key, Command: c.GetCommand(), NoWait: noWait,
-	})
+	}
+	// The cluster before a restore may have executed what it had stored, and the sinks must learn that.
+	if r := metastate.LatestRestore(s.cfg.Meta()); r != nil && storedAt.AsTime().UnixNano() <= metastate.FenceTime(r) {
+		req.IssuedAt = storedAt
+	}
+	res, err := s.cfg.Service.SubmitAs(ctx, intake.Tenant, model.Caller{Source: intake.ID}, req)
 	// Report a cancelled key as an invalid request. The usual HTTP status for a cancelled key, 410, would
 	// make the sender stop permanently.
 	if model.ReasonOf(err) == model.Cancelled {
