@@ -93,6 +93,7 @@ type Runner struct {
 
 	began          time.Time
 	congestedUntil atomic.Int64 // in nanoseconds since began
+	congestedFor   atomic.Int64 // in nanoseconds
 
 	mu      sync.Mutex
 	load    load

@@ -6,10 +6,10 @@ import (
 	"writ/base/task"
 )
 
-// taskMetrics exports the progress of a node's background work.
+// taskMetrics exports the progress of a node's background work, and the time for which it has been congested.
 type taskMetrics struct {
-	runner                                             *task.Runner
-	items, failures, failing, worked, lag, fallsBehind *prometheus.Desc
+	runner                                                        *task.Runner
+	items, failures, failing, worked, lag, fallsBehind, congested *prometheus.Desc
 }
 
 // NewTasks returns a collector that exports the statuses of a runner's tasks as metrics.
@@ -23,6 +23,8 @@ func NewTasks(runner *task.Runner) prometheus.Collector {
 		prometheus.NewDesc("writ_background_seconds_total", "Time that the steps of background work have taken, with their waits for the disk, by task.", labels, nil),
 		prometheus.NewDesc("writ_cleanup_lag_seconds", "Time for which the oldest item of a kind of cleanup has been due, in the shards that this node leads.", labels, nil),
 		prometheus.NewDesc("writ_cleanup_falling_behind", "1 if a kind of cleanup has lost ground for more than 20 minutes.", labels, nil),
+		prometheus.NewDesc("writ_congested_seconds_total", "Time for which this node has been near its capacity and has used larger batches. "+
+			"Meanwhile, events that nobody awaits may wait 50 ms before they are sent, and stale reads may be 100 ms older.", nil, nil),
 	}
 }
 
@@ -34,10 +36,12 @@ func (c taskMetrics) Describe(out chan<- *prometheus.Desc) {
 	out <- c.worked
 	out <- c.lag
 	out <- c.fallsBehind
+	out <- c.congested
 }
 
 // Collect implements prometheus.Collector.
 func (c taskMetrics) Collect(out chan<- prometheus.Metric) {
+	out <- prometheus.MustNewConstMetric(c.congested, prometheus.CounterValue, c.runner.CongestedFor().Seconds())
 	for name, s := range c.runner.Statuses() {
 		out <- prometheus.MustNewConstMetric(c.items, prometheus.CounterValue, float64(s.Items), name)
 		out <- prometheus.MustNewConstMetric(c.failures, prometheus.CounterValue, float64(s.Failures), name)
