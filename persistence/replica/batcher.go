@@ -29,9 +29,10 @@ const (
 
 // item is one call of Propose or Barrier. It is a barrier if it has no record.
 type item struct {
-	record  []byte
-	refused error // set if the record could not be encoded
-	done    func(error)
+	record   []byte
+	refused  error // set if the record could not be encoded
+	done     func(error)
+	deferred bool // set if the record waits for others, to share their log entry
 }
 
 // batch holds the items that are submitted to Raft together. They become one log entry, or, if all of them
@@ -46,6 +47,16 @@ type batch struct {
 	round    *round
 	proposed time.Time
 	alone    bool // set if the node had no other entry in flight, and had not just been busy
+}
+
+// urgent returns the number of items that are not deferred.
+func (b *batch) urgent() (n int) {
+	for _, it := range b.items {
+		if !it.deferred {
+			n++
+		}
+	}
+	return n
 }
 
 // batcher packs a leader's records into log entries and returns their results. It has two goroutines:
@@ -89,7 +100,7 @@ func newBatcher(l *Leadership, shared *rounds, submit func(term uint64, entry []
 // add queues a record, or a barrier if rec is nil. With a positive timeout, the record is delayed so that it
 // can share a log entry with later records. If none arrives within the timeout, it is proposed by itself.
 func (b *batcher) add(rec *recordv1.Record, done func(error), timeout time.Duration) {
-	it := item{done: done}
+	it := item{done: done, deferred: timeout > 0}
 	if rec != nil {
 		encoded, err := proto.Marshal(rec)
 		if err != nil {

@@ -73,7 +73,7 @@ type rounds struct {
 	lone   int
 	// usual is the average duration of recent commits, each counted as at most maxRoundWait.
 	usual time.Duration
-	// These are the last times at which a round was full, a round was answered, and a peer's entries arrived.
+	// These are the last times at which a round was full of urgent records, a round was answered, and a peer's entries arrived.
 	fullAt, answeredAt, receivedAt time.Time
 	// Commits have waited in queues from queuedSince until queuedAt.
 	queuedSince, queuedAt time.Time
@@ -85,6 +85,7 @@ type rounds struct {
 type round struct {
 	entries int // the entries that are not answered yet
 	records int // the records in those entries
+	urgent  int // those of them that are not deferred
 	begun   chan struct{}
 	overdue *time.Timer
 }
@@ -124,13 +125,14 @@ func (r *rounds) join(inFlight int, take func() *batch) *batch {
 	defer r.mu.Unlock()
 	b.round, b.proposed, b.alone = own, time.Now(), own.entries == 1 && !waits && !r.busyLately()
 	own.records += len(b.items)
+	own.urgent += b.urgent()
 	return b
 }
 
 // delay returns how long a new entry may wait for the next round, or 0 if it should be proposed at once. The
 // caller holds r.mu.
 func (r *rounds) delay(inFlight int) time.Duration {
-	if r.full() {
+	if r.fullOfUrgent() {
 		r.fullAt = time.Now()
 	}
 	switch wait := r.peerWait(); {
@@ -200,6 +202,7 @@ func (r *rounds) answered(b *batch) {
 	}
 	b.round.entries--
 	b.round.records -= len(b.items)
+	b.round.urgent -= b.urgent()
 	if r.current.entries > 0 {
 		return
 	}
@@ -254,8 +257,12 @@ func (r *rounds) busy() bool {
 	return r.full()
 }
 
-// busyLately reports whether a round is full, or has just been. The caller holds r.mu.
-func (r *rounds) busyLately() bool { return r.full() || time.Since(r.fullAt) <= lately }
+// busyLately reports whether a round is full of urgent records, or has just been. The caller holds r.mu.
+func (r *rounds) busyLately() bool { return r.fullOfUrgent() || time.Since(r.fullAt) <= lately }
+
+// fullOfUrgent is like full, but does not let deferred records fill a round. A few of them can gather even for a lone
+// client, and the jitter of its commits would then count as queueing. The caller holds r.mu.
+func (r *rounds) fullOfUrgent() bool { return r.full() && r.current.urgent >= roundRecords }
 
 // full reports whether the current round has so many records that further ones should wait. The caller holds r.mu.
 func (r *rounds) full() bool {

@@ -1,7 +1,9 @@
 package replica
 
 import (
+	"math/rand/v2"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -184,6 +186,55 @@ func TestEntriesToDistantReplicasArePipelined(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The acknowledgements of a lone client's events gather in the shards, and travel with its later commands. They must not
+// make the node look busy, because a jittery disk would then look like a queue, and the client would wait for peers.
+func TestALoneClientDoesNotWaitForPeers(t *testing.T) {
+	t.Parallel()
+	const seed, shards, commands = 1, 8, 2000
+	synctest.Test(t, func(t *testing.T) {
+		var (
+			mu      sync.Mutex
+			dice    = rand.New(rand.NewPCG(seed, 0))
+			shared  rounds
+			leaders []*Leadership
+		)
+		roll := func(n int) int {
+			mu.Lock()
+			defer mu.Unlock()
+			return dice.IntN(n)
+		}
+		for range shards {
+			leaders = append(leaders, newLeadership(t.Context(), &shared, 0, 1, 1, 0, func() uint32 { return format.Base }, func(uint64, []byte) *request {
+				r := &request{done: make(chan struct{})}
+				time.AfterFunc(time.Duration(600+roll(6000))*time.Microsecond, func() { answer(r, make([]error, batchRecords), nil) })
+				return r
+			}))
+		}
+		record, waits := commitOf("a", 0, "k"), 0
+		for range commands {
+			l, done := leaders[1+roll(shards-1)], make(chan error, 1)
+			if _, wait := shared.expect(true); wait > 0 {
+				waits++
+			}
+			l.Propose(record, func(err error) { done <- err })
+			if err := <-done; err != nil {
+				t.Error(err)
+			}
+			leaders[0].Propose(record, func(error) { l.ProposeWithin(100*time.Millisecond, record, func(error) {}) })
+			<-time.After(200 * time.Microsecond) // the answer and the next command are on their way
+		}
+		t.Logf("seed %d: %d of %d commands have waited for a peer", seed, waits, commands)
+		<-time.After(time.Second)
+		for _, l := range leaders {
+			l.end(errLost)
+			l.batcher.close()
+		}
+		if limit := commands / 40; waits > limit { // a slow commit can let several events pile up
+			t.Errorf("want at most %d", limit)
+		}
+	})
 }
 
 func TestQueuesAreNotMistakenForDistance(t *testing.T) {
