@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
@@ -47,13 +48,18 @@ func Fingerprint(command proto.Message) []byte { return new(walker).command(comm
 //
 // Hashing every Any as bytes would not do: a client that serializes it again for a retry may reorder its maps.
 func Fingerprints(command proto.Message) []byte {
-	w := new(walker)
+	w := walkers.Get().(*walker)
+	w.opened = nil
 	sum := w.command(command)
+	defer walkers.Put(w) // not after a panic, which leaves it in the middle of a message
 	if len(w.opened) == 0 {
 		return sum
 	}
 	return append(sum, (&walker{opaque: w.opened}).command(command)...)
 }
+
+// walkers holds the walkers of [Fingerprints], which every command needs. They keep no reference to a command.
+var walkers = sync.Pool{New: func() any { return new(walker) }} //nolint:gochecknoglobals // a cache
 
 // maxTypesTried limits the work of SameCommand. A fingerprint depends on which of the types in the command's
 // Any fields were linked into the binary that computed it. SameCommand therefore tries every combination of
@@ -89,7 +95,10 @@ func SameCommand(command proto.Message, stored []byte) bool {
 }
 
 func (w *walker) command(command proto.Message) []byte {
-	w.sum, w.fields, w.push = sha256.New(), w.firstFields[:0], w.pushField
+	if w.sum == nil {
+		w.sum, w.fields, w.push = sha256.New(), w.firstFields[:0], w.pushField
+	}
+	w.sum.Reset()
 	m := command.ProtoReflect()
 	w.text(string(m.Descriptor().FullName()))
 	w.message(m, 0)

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"sync"
 	"syscall"
 	"unsafe"
 )
@@ -18,31 +19,61 @@ const maxDirect = 64 << 10
 // they wake the runtime's monitor thread, which then polls every 20 µs and hands the CPU to other threads.
 type directConn struct {
 	net.Conn
-	raw syscall.RawConn
+	raw     syscall.RawConn
+	in, out transfer
 }
 
 func direct(conn net.Conn) net.Conn {
 	if tcp, ok := conn.(*net.TCPConn); ok {
 		if raw, err := tcp.SyscallConn(); err == nil {
-			return &directConn{conn, raw}
+			c := &directConn{Conn: conn, raw: raw}
+			c.in.attempt, c.out.attempt = c.in.read, c.out.write
+			return c
 		}
 	}
 	return conn
 }
 
-// result is one struct, so that a closure captures it with one allocation.
-type result struct {
-	bytes int
-	errno syscall.Errno
+// transfer is the read or the write that is in progress on a connection. The connection keeps it, because a closure for
+// each call would have to be allocated.
+type transfer struct {
+	attempt func(fd uintptr) (done bool)
+
+	mu     sync.Mutex // held for a whole call; package net too lets only one read and one write proceed
+	buffer []byte
+	bytes  int
+	errno  syscall.Errno
 }
 
-// transfer makes one system call for the part of p that is left.
-func (r *result) transfer(call, fd uintptr, p []byte) {
-	for r.errno = syscall.EINTR; r.errno == syscall.EINTR; {
+// run makes attempts until one is done. poll waits for the socket between them.
+func (t *transfer) run(poll func(func(uintptr) bool) error, p []byte) (bytes int, errno syscall.Errno, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.buffer, t.bytes, t.errno = p, 0, 0
+	err = poll(t.attempt)
+	t.buffer = nil
+	return t.bytes, t.errno, err
+}
+
+func (t *transfer) read(fd uintptr) (done bool) {
+	t.call(syscall.SYS_READ, fd)
+	return t.errno != syscall.EAGAIN
+}
+
+func (t *transfer) write(fd uintptr) (done bool) {
+	for t.errno = 0; t.errno == 0 && t.bytes < len(t.buffer); {
+		t.call(syscall.SYS_WRITE, fd)
+	}
+	return t.errno != syscall.EAGAIN
+}
+
+// call makes one system call for the part of the buffer that is left.
+func (t *transfer) call(trap, fd uintptr) {
+	for t.errno = syscall.EINTR; t.errno == syscall.EINTR; {
 		var n uintptr
-		n, _, r.errno = syscall.RawSyscall(call, fd, uintptr(unsafe.Pointer(&p[r.bytes])), uintptr(len(p)-r.bytes))
-		if r.errno == 0 {
-			r.bytes += int(n)
+		n, _, t.errno = syscall.RawSyscall(trap, fd, uintptr(unsafe.Pointer(&t.buffer[t.bytes])), uintptr(len(t.buffer)-t.bytes))
+		if t.errno == 0 {
+			t.bytes += int(n)
 		}
 	}
 }
@@ -51,29 +82,19 @@ func (c *directConn) Read(p []byte) (int, error) {
 	if len(p) == 0 || len(p) > maxDirect {
 		return c.Conn.Read(p)
 	}
-	var r result
-	err := c.raw.Read(func(fd uintptr) bool {
-		r.transfer(syscall.SYS_READ, fd, p)
-		return r.errno != syscall.EAGAIN
-	})
-	if err == nil && r == (result{}) {
+	n, errno, err := c.in.run(c.raw.Read, p)
+	if n == 0 && errno == 0 && err == nil {
 		return 0, io.EOF
 	}
-	return r.bytes, c.failure("read", err, r.errno)
+	return n, c.failure("read", err, errno)
 }
 
 func (c *directConn) Write(p []byte) (int, error) {
 	if len(p) == 0 || len(p) > maxDirect {
 		return c.Conn.Write(p)
 	}
-	var r result
-	err := c.raw.Write(func(fd uintptr) bool {
-		for r.errno = 0; r.errno == 0 && r.bytes < len(p); {
-			r.transfer(syscall.SYS_WRITE, fd, p)
-		}
-		return r.errno != syscall.EAGAIN
-	})
-	return r.bytes, c.failure("write", err, r.errno)
+	n, errno, err := c.out.run(c.raw.Write, p)
+	return n, c.failure("write", err, errno)
 }
 
 // failure returns the error that package net would return, or nil.

@@ -252,7 +252,8 @@ func (c *Core) Receive(m Message) {
 	case (kind == pb.MsgPreVote || kind == pb.MsgVote) && m.raft.GetLogTerm() < c.emptied:
 		return
 	}
-	m.raft.From, m.raft.To = new(c.id(m.From)), new(c.id(c.self))
+	ids := [...]uint64{c.id(m.From), c.id(c.self)} // one allocation
+	m.raft.From, m.raft.To = &ids[0], &ids[1]
 	sent := len(c.out.Send)
 	c.log.campaigning = kind == pb.MsgTimeoutNow
 	_ = c.raft.Step(m.raft) // it fails for responses from non-members, which can be ignored

@@ -166,10 +166,10 @@ func (d *deferral) list(g *group) {
 	g.held.listed, d.groups = true, append(d.groups, g)
 }
 
-// finishTurn ends an iteration of the event loop, and returns the Raft messages to send. If deferInterval has
-// passed since the last release, it first releases the messages and log entries that were held back for
-// batching.
-func (d *deferral) finishTurn(now time.Time) (messages []transport.Envelope) {
+// finishTurn ends an iteration of the event loop, and passes the Raft messages to send, which must not keep the slice.
+// If deferInterval has passed since the last release, it first releases the messages and log entries that were held back
+// for batching.
+func (d *deferral) finishTurn(now time.Time, send func([]transport.Envelope)) {
 	if len(d.groups) > 0 && now.Sub(d.released) >= deferInterval {
 		applies, groups := !d.congested || now.Sub(d.applied) >= congestedApply, d.groups
 		if applies {
@@ -191,6 +191,6 @@ func (d *deferral) finishTurn(now time.Time) (messages []transport.Envelope) {
 		d.peers.prune(now)
 		d.confirmers.prune(now)
 	}
-	messages, d.ready = d.ready, nil
-	return messages
+	send(d.ready)
+	d.ready = slices.Delete(d.ready, 0, len(d.ready))
 }

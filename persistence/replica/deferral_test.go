@@ -131,7 +131,7 @@ func (n *deferringNode) turn() []transport.Envelope {
 		}
 		n.apply(n.group, applyTask{entries: out.Apply})
 		if len(out.Writes) == 0 {
-			ready := n.finishTurn(time.Now())
+			ready := sentAt(n.finishTurn, time.Now())
 			synctest.Wait()
 			return ready
 		}
@@ -231,7 +231,7 @@ func TestSuspendedLeaderDropsHeldEntries(t *testing.T) {
 			w.run(time.Millisecond, true)
 		}
 		leader.suspended.Store(true)
-		if sent := leader.finishTurn(time.Now().Add(deferInterval)); len(sent) > 0 {
+		if sent := sentAt(leader.finishTurn, time.Now().Add(deferInterval)); len(sent) > 0 {
 			t.Errorf("a suspended replica sent %d messages", len(sent))
 		}
 	})
@@ -268,4 +268,10 @@ func TestReadsAreConfirmedByTheFastestMajority(t *testing.T) {
 			t.Errorf("a read took %v long after the near follower stalled", took)
 		}
 	})
+}
+
+// sentAt returns the messages of an iteration of the event loop that ends at the given time.
+func sentAt(finishTurn func(time.Time, func([]transport.Envelope)), now time.Time) (sent []transport.Envelope) {
+	finishTurn(now, func(ready []transport.Envelope) { sent = slices.Clone(ready) })
+	return sent
 }

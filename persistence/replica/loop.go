@@ -211,7 +211,7 @@ func (l *loop) finishTurn() {
 	}
 	clear(l.touched)
 	l.touched = l.touched[:0]
-	l.host.transport.Send(l.deferral.finishTurn(now))
+	l.deferral.finishTurn(now, l.host.transport.Send)
 	l.writes.Put(l.sync.finishTurn(writes)...)
 }
 

@@ -128,10 +128,10 @@ func (in *inbox) lane(ref model.Ref) (*inboundLane, error) {
 	}, nil
 }
 
-// mark returns the applied mark to commit with event. It advances the lane's stored position to that event,
+// mark fills and returns the applied mark to commit with event. It advances the lane's stored position to that event,
 // so that a redelivery is recognized as a duplicate.
-func (s *inboundLane) mark(event *recordv1.Row) *recordv1.AppliedMark {
-	mark := &recordv1.AppliedMark{Source: event.GetSource(), Epoch: event.GetEpoch(), LaneSequence: event.GetLaneSequence(), Skipped: event.GetEvent() == nil}
+func (s *inboundLane) mark(mark *recordv1.AppliedMark, event *recordv1.Row) *recordv1.AppliedMark {
+	*mark = recordv1.AppliedMark{Source: event.GetSource(), Epoch: event.GetEpoch(), LaneSequence: event.GetLaneSequence(), Skipped: event.GetEvent() == nil}
 	mark.Opens = event.GetOpens()
 	if s.current == 0 {
 		mark.Opened = s.opened
@@ -286,7 +286,11 @@ func (in *inbox) apply(s *inboundLane, event *recordv1.Row, caughtUp *bool) (*no
 	d.span = in.applySpan(event)
 	d.from = derived(event)
 	d.from.trace = traceAfter(d.span, d.from.trace)
-	d.marks, d.mergeable = []*recordv1.AppliedMark{s.mark(event)}, true
+	var m struct { // one allocation
+		marks [1]*recordv1.AppliedMark
+		mark  recordv1.AppliedMark
+	}
+	d.marks, d.mergeable = append(m.marks[:0], s.mark(&m.mark, event)), true
 	err := in.decide(&d, event, caughtUp)
 	if err == nil {
 		boundary.Reach(boundary.DuringApply)

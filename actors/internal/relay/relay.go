@@ -108,13 +108,16 @@ type relay struct {
 	// cleared when that message is sent.
 	reports bool
 	// ready holds the deliveries that the current message has caused. They are queued together, to share a batch.
-	ready []*job
+	ready  []*job
+	inline [1]*job // backs ready while it holds only one
 }
 
 // New returns the actor that drains an entity's outbox. If report is set, the relay sends MaybeIdle to the
 // entity's activation the first time that the outbox is empty.
 func New(s *Sender, source Source, report bool) actor.Actor {
-	return &relay{Source: source, cfg: s.cfg, sender: s, reports: report}
+	r := &relay{Source: source, cfg: s.cfg, sender: s, reports: report}
+	r.ready = r.inline[:0]
+	return r
 }
 
 // tell sends a message to the relay itself. It may be called from any goroutine.
@@ -156,7 +159,7 @@ func (r *relay) Receive(c actor.Context) {
 	}
 	if len(r.ready) > 0 {
 		r.sender.queue(r.ready)
-		r.ready = slices.Delete(r.ready, 0, len(r.ready))
+		r.ready, r.inline = slices.Delete(r.ready, 0, len(r.ready)), [1]*job{}
 	}
 	if r.reports && r.Counts.Relaying.Load() == 0 {
 		r.reports = false

@@ -63,6 +63,7 @@ type job struct {
 	// Lane.applied, but a refusal does not count as a failed attempt.
 	outdated atomic.Bool
 
+	inline    [1]*recordv1.Row // backs events if there is only one
 	ordinal   []byte
 	base      uint64 // the stored lane's sequence numbers begin at base+1
 	recipient *recipient

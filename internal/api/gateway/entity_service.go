@@ -188,10 +188,13 @@ func (s *EntityService) forward(ctx context.Context, tenant, traceparent string,
 			return nil, refusal
 		}
 	}
-	call := &nodev1.ForwardRequest{Tenant: tenant}
-	call.Trace, call.Client, call.Source = traceparent, from.Client, from.Source
-	call.Call = &nodev1.ForwardRequest_Submit{Submit: checked}
-	resp, err := execute(pass.Context(ctx), call, pass.NoWait, s.forwarder.Route)
+	var m struct { // one allocation
+		call   nodev1.ForwardRequest
+		submit nodev1.ForwardRequest_Submit
+	}
+	m.submit.Submit = checked
+	m.call = nodev1.ForwardRequest{Tenant: tenant, Trace: traceparent, Client: from.Client, Source: from.Source, Call: &m.submit}
+	resp, err := execute(pass.Context(ctx), &m.call, pass.NoWait, s.forwarder.Route)
 	if err != nil {
 		return nil, firstRefusal(refusal, err)
 	}
