@@ -400,7 +400,7 @@ func (s *sagas) checkDirectCalls() error {
 	w := s.w
 	cluster := adminclient.NewCluster(w.credentials.Admin(secured.View, w.addresses(grpcPort)...))
 	defer cluster.Close()
-	counts, err := adminclient.CountCalls(w.ctx, cluster.Admin())
+	sums, err := adminclient.CountCalls(w.ctx, cluster.Admin())
 	if err != nil || w.was(unrelatedCuts, time.Time{}, time.Now()) {
 		return err
 	}
@@ -413,7 +413,7 @@ func (s *sagas) checkDirectCalls() error {
 		delivered += there.GetApplied()
 		return err
 	})
-	if counts[airlineSink].GetTaken() > delivered {
+	if sums.GetBySink()[airlineSink].GetTaken() > delivered {
 		w.count(callLeftNoLane)
 	}
 	return err

@@ -47,8 +47,9 @@ func TestShardsSayWhyNothingHappens(t *testing.T) {
 		"after --dead-grace":  {Shards: []*nodev1.ShardStatus{{State: "quarantined"}}},
 	} {
 		var out strings.Builder
-		if err := printShards(&out, s); err != nil || !strings.Contains(out.String(), want) {
-			t.Errorf("nothing says %q: %v\n%s", want, err, &out)
+		printShards(&out, s)
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("nothing says %q:\n%s", want, &out)
 		}
 	}
 }

@@ -2,17 +2,12 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
-	"writ/actors/apps"
-	"writ/actors/apps/schema"
-	"writ/internal/tools/adminclient"
-	"writ/internal/tools/deploycheck"
-	appv1 "writ/proto/writ/app/v1"
+	"writ/internal/tools/adminclient/appchange"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -42,7 +37,7 @@ type appJSON struct {
 }
 
 func (c *appsListCommand) report(ctx context.Context, std streams) (any, error) {
-	infos, err := listApps(ctx, c.cluster, &nodev1.ListAppsRequest{Workers: true})
+	infos, err := appchange.List(ctx, c.cluster, &nodev1.ListAppsRequest{Workers: true})
 	if err != nil {
 		return nil, err
 	}
@@ -69,9 +64,7 @@ func (c *appsListCommand) report(ctx context.Context, std streams) (any, error) 
 		for _, node := range slices.Sorted(maps.Keys(app.Problems)) {
 			fmt.Fprintf(std.out, "  PROBLEM   %s: %s\n", oneLine(node), oneLine(app.Problems[node]))
 		}
-		if err := printWorkers(std.out, app.Processes); err != nil {
-			return nil, err
-		}
+		printWorkers(std.out, app.Processes)
 	}
 	return all, nil
 }
@@ -84,55 +77,17 @@ type appsRemoveCommand struct {
 	changeFlags `embed:""`
 }
 
-func (c *appsRemoveCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
-	app, err := findApp(ctx, c.cluster, c.App)
+func (c *appsRemoveCommand) change(ctx context.Context, std streams) (any, error) {
+	plan, err := appchange.PlanRemoval(ctx, c.cluster, c.App, c.Force)
 	if err != nil {
 		return nil, err
 	}
-	if err := c.checkSagas(ctx, std, app); err != nil {
-		return nil, err
+	if result, err := runAppChange(ctx, std, plan, c.preview); err != nil {
+		return result, err
 	}
-	effects, err := deploycheck.ImpactOfApp(ctx, c.cluster, c.App, nil)
-	if err != nil {
-		return nil, err
+	if c.preview {
+		return plan, unconfirmed("without app %s, commands to its kinds are refused and events to them are parked; its entities stay stored: add --yes to remove it", c.App)
 	}
-	var check *schema.Report
-	if len(effects) > 0 {
-		check = &schema.Report{}
-		check.Add(effects...)
-		if printChanges(std, check) > 0 && !c.Force {
-			return appResult{App: c.App, State: "refused", Check: check}, errors.New("nothing was removed: follow the advice above, or accept the breaking changes with --force")
-		}
-	}
-	req := &nodev1.DeployRequest{App: c.App, Change: &nodev1.DeployRequest_Remove{Remove: true}, Replaces: app.GetCurrent().GetHash()}
-	if !c.Yes {
-		previewApp(ctx, c.cluster, std, req)
-		return appResult{App: c.App, State: "preview", Check: check}, unconfirmed("without app %s, commands to its kinds are refused and events to them are parked; its entities stay stored: add --yes to remove it", c.App)
-	}
-	if err := changeApp(ctx, c.cluster, std, req); err != nil {
-		return nil, err
-	}
-	_, err = fmt.Fprintf(std.out, "App %s is removed.\n", c.App)
-	return appResult{App: c.App, State: "removed", Check: check}, err
-}
-
-// checkSagas returns an error if open sagas need the app.
-func (c *appsRemoveCommand) checkSagas(ctx context.Context, std streams, app *nodev1.App) error {
-	v, err := apps.Load(app.GetCurrent(), nil)
-	if c.Force || err != nil { // an app that cannot be loaded runs no sagas
-		return nil
-	}
-	n, err := deploycheck.OpenSagas(ctx, c.cluster, v)
-	hasSagas := slices.ContainsFunc(v.Manifest.GetKinds(), func(k *appv1.Kind) bool {
-		return slices.ContainsFunc(k.GetCommands(), func(c *appv1.Command) bool { return c.GetSaga() != nil })
-	})
-	switch {
-	case n > 0:
-		return fmt.Errorf(`app %s is needed by %s, which could neither finish nor be undone: see "writ sagas count", or add --force`, c.App, count(n, "open saga"))
-	case err != nil && hasSagas:
-		return fmt.Errorf("the open sagas of app %s cannot be counted, so removing it needs --force: %w", c.App, err)
-	case err != nil:
-		fmt.Fprintf(std.err, "warning: the open sagas of other apps, which may need app %s, were not checked: %s\n", c.App, oneLine(adminclient.Readable(err).Error()))
-	}
-	return nil
+	fmt.Fprintf(std.out, "App %s is removed.\n", c.App)
+	return plan, nil
 }

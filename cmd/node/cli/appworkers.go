@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"text/tabwriter"
 
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -30,17 +29,16 @@ func describeWorkers(app *nodev1.AppInfo) (list []workerJSON) {
 	return list
 }
 
-func printWorkers(out io.Writer, workers []workerJSON) error {
+func printWorkers(out io.Writer, workers []workerJSON) {
 	if len(workers) == 0 {
-		return nil
+		return
 	}
-	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "  WORKER\tVERSION\tLIBRARY\tNODES\tTASKS (5 MIN)\tFAILURES")
+	table := newTable(out, "  WORKER", "VERSION", "LIBRARY", "NODES", "TASKS (5 MIN)", "FAILURES")
 	for _, w := range workers {
 		if w.Stopping {
 			w.Name += " (stopping)"
 		}
 		fmt.Fprintf(table, "  %s\t%.12s\t%s\t%d\t%d\t%d\n", w.Name, w.Version, w.LibraryVersion, len(w.Nodes), w.RecentTasks, w.RecentFailures)
 	}
-	return table.Flush()
+	table.end()
 }

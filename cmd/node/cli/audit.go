@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -9,7 +8,6 @@ import (
 	"time"
 
 	"writ/internal/tools/adminclient"
-	nodev1 "writ/proto/writ/node/v1"
 )
 
 // auditCommand checks the consistency of the cluster's stored data.
@@ -24,7 +22,7 @@ type auditCommand struct {
 const findingsShown = 20
 
 func (c *auditCommand) report(ctx context.Context, std streams) (any, error) {
-	report, err := c.audit(ctx, std, c.cluster.Admin())
+	report, err := c.audit(ctx, std)
 	if err != nil {
 		return nil, err
 	}
@@ -32,21 +30,22 @@ func (c *auditCommand) report(ctx context.Context, std streams) (any, error) {
 		more := len(report.Findings) - findingsShown
 		report.Findings = append(report.Findings[:findingsShown:findingsShown], fmt.Sprintf("and %d more: see --deep", more))
 	}
-	return report, cmp.Or(printAudit(std.out, report), failUnless(report.OK))
+	printAudit(std.out, report)
+	return report, failUnless(report.OK)
 }
 
-func (c *auditCommand) audit(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (*adminclient.AuditReport, error) {
+func (c *auditCommand) audit(ctx context.Context, std streams) (*adminclient.AuditReport, error) {
 	progress := newTracker(std.err)
 	defer progress.end()
-	report, err := adminclient.AuditWithProgress(ctx, admin, c.Wait, progress.set)
+	report, err := adminclient.AuditWithProgress(ctx, c.admin, c.Wait, progress.set)
 	if err != nil || !c.Deep {
 		return report, err
 	}
 	progress.set("reading the background auditors' findings", 0, 0)
-	return report, report.AddBackground(ctx, admin, c.Wait)
+	return report, report.AddBackground(ctx, c.admin, c.Wait)
 }
 
-func printAudit(w io.Writer, r *adminclient.AuditReport) error {
+func printAudit(w io.Writer, r *adminclient.AuditReport) {
 	verdict, equal := "OK", fmt.Sprint(r.ReplicasEqual)
 	switch {
 	case r.OK:
@@ -56,11 +55,9 @@ func printAudit(w io.Writer, r *adminclient.AuditReport) error {
 	default:
 		verdict = "NOT OK"
 	}
-	_, err := fmt.Fprintf(w, "%s: effects %d ÷ keys %d = %.3f\nevents applied %d, pending %d, parked lanes %d, phantom %d, lost %d\nreplicas equal: %s\n",
+	fmt.Fprintf(w, "%s: effects %d ÷ keys %d = %.3f\nevents applied %d, pending %d, parked lanes %d, phantom %d, lost %d\nreplicas equal: %s\n",
 		verdict, r.Effects, r.Keys, r.Ratio, r.Applied, r.OutboxPending, r.Parked, r.Phantoms, r.Lost, equal)
-	if t := r.Totals; t == nil {
-		fmt.Fprintln(w, "removed lanes were not checked, because not all nodes can count their events")
-	} else if t.Applied == nil {
+	if t := r.Totals; t == nil || t.Applied == nil {
 		fmt.Fprintln(w, "removed lanes were not checked, because an older release made the latest restore")
 	}
 	for _, s := range r.Sinks {
@@ -76,5 +73,4 @@ func printAudit(w io.Writer, r *adminclient.AuditReport) error {
 	for _, b := range r.Background {
 		fmt.Fprintln(w, b)
 	}
-	return err
 }

@@ -25,50 +25,39 @@ type backupCommand struct {
 // backupFlags are the flags of the subcommands that create backups.
 type backupFlags struct {
 	target         `embed:""`
-	To             string  `required:"" env:"WRIT_BACKUPS" placeholder:"PLACE" help:"Destination: a local directory, or s3://BUCKET/PREFIX. S3 uses the AWS credential chain: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, a profile or a role. Set AWS_REGION and, outside AWS, AWS_ENDPOINT_URL."`
-	KeyFile        *string `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"Encrypt with the first key in this file. The public key is sufficient."`
-	Unencrypted    bool    `env:"WRIT_BACKUP_UNENCRYPTED" help:"Back up without a key. Whoever can read the destination can then read the data of all tenants."`
-	Full           bool    `help:"Copy all shards, even those that are unchanged since an earlier backup."`
-	Share          uint32  `default:"10" help:"Percentage of one CPU that copying may use under full load. 100 turns this limit off."`
+	To             string `required:"" env:"WRIT_BACKUPS" placeholder:"PLACE" help:"Destination: a local directory, or s3://BUCKET/PREFIX. S3 uses the AWS credential chain: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, a profile or a role. Set AWS_REGION and, outside AWS, AWS_ENDPOINT_URL."`
+	KeyFile        string `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" nonempty:"" help:"Encrypt with the first key in this file. The public key is sufficient."`
+	Unencrypted    bool   `env:"WRIT_BACKUP_UNENCRYPTED" help:"Back up without a key. Whoever can read the destination can then read the data of all tenants."`
+	Full           bool   `help:"Copy all shards, even those that are unchanged since an earlier backup."`
+	Share          uint32 `default:"10" help:"Percentage of one CPU that copying may use under full load. 100 turns this limit off."`
 	retentionFlags `embed:""`
 	JSON           bool `name:"json" help:"Print one JSON object per backup."`
 }
 
 // with validates the flags, opens the backup archive and connects to the cluster. It then calls the function
 // "do" with the archive and the backup options.
-func (c *backupFlags) with(ctx context.Context, std streams, cluster *adminclient.Cluster, do func(*backup.Archive, backup.Options) error) error {
-	progress := newTracker(std.err)
-	place := backup.Place{URL: c.To, Remark: progress.remark}
-	if c.KeyFile != nil {
-		place.KeyFile = *c.KeyFile
-		if place.KeyFile == "" { // an empty value probably comes from an unset shell variable
-			return usage("--key-file is empty: name a file")
-		}
-	}
+func (c *backupFlags) with(ctx context.Context, std streams, do func(*backup.Archive, backup.Options) error) error {
 	switch {
-	case c.KeyFile == nil && !c.Unencrypted:
+	case c.KeyFile == "" && !c.Unencrypted:
 		return usage(`a backup needs a key: create one with "writ backup key FILE" and give it with --key-file (WRIT_BACKUP_KEY_FILE), ` +
 			"or give --unencrypted (WRIT_BACKUP_UNENCRYPTED) if whoever can read the destination may read all data")
-	case c.KeyFile != nil && c.Unencrypted:
+	case c.KeyFile != "" && c.Unencrypted:
 		return usage("give either --key-file (WRIT_BACKUP_KEY_FILE) or --unencrypted")
 	}
 	if c.Share < 1 || c.Share > 100 {
 		return usage("--share is %d: it must be from 1 to 100", c.Share)
 	}
-	rules, err := c.retention()
+	progress := newTracker(std.err)
+	archive, err := backup.Open(ctx, backup.Place{URL: c.To, KeyFile: c.KeyFile, Remark: progress.remark})
 	if err != nil {
 		return err
 	}
-	archive, err := backup.Open(ctx, place)
-	if err != nil {
-		return err
-	}
-	conns, err := cluster.Conns(ctx, adminclient.HasShards)
+	conns, err := c.cluster.Conns(ctx, adminclient.HasShards)
 	if err != nil {
 		return err
 	}
 	return do(archive, backup.Options{
-		Cluster: backup.Failover(conns...), Tokens: cluster.Tokens(), Full: c.Full, Retention: rules, Share: c.Share,
+		Cluster: backup.Failover(conns...), Tokens: c.cluster.Tokens(), Full: c.Full, Retention: c.retention(), Share: c.Share,
 		Progress: progress.follow, Remark: progress.remark,
 	})
 }
@@ -77,8 +66,8 @@ func (c *backupFlags) with(ctx context.Context, std streams, cluster *adminclien
 // the backup that has just been taken, and lists the removed ones.
 func (c *backupFlags) pruneAndReport(ctx context.Context, out io.Writer, archive *backup.Archive, cut *backup.Cut) error {
 	var pruned *backup.Pruned
-	rules, err := c.retention()
-	if rules != (backup.Retention{}) && !cut.Unrelated {
+	var err error
+	if rules := c.retention(); rules != (backup.Retention{}) && !cut.Unrelated {
 		if pruned, err = archive.Prune(ctx, rules); err != nil {
 			err = fmt.Errorf("the backup is complete, but old ones were not removed: %w", err)
 		}
@@ -103,13 +92,13 @@ type backupCreateCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *backupCreateCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	return c.with(ctx, std, cluster, func(archive *backup.Archive, o backup.Options) error {
+func (c *backupCreateCommand) Run(ctx context.Context, std streams) error {
+	return c.with(ctx, std, func(archive *backup.Archive, o backup.Options) error {
 		cut, err := archive.Create(ctx, o)
 		if err != nil {
 			return fmt.Errorf("the backup is not finished: %w", cmp.Or(context.Cause(ctx), err))
 		}
-		warnOfLanes(ctx, cluster, o.Remark)
+		warnOfLanes(ctx, c.cluster, o.Remark)
 		return c.pruneAndReport(ctx, std.out, archive, cut)
 	})
 }
@@ -121,7 +110,7 @@ type backupRunCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *backupRunCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+func (c *backupRunCommand) Run(ctx context.Context, std streams) error {
 	schedule, err := backup.ParseSchedule(c.Schedule)
 	if err != nil {
 		return usage("--schedule: %v", err)
@@ -129,9 +118,9 @@ func (c *backupRunCommand) Run(ctx context.Context, std streams, cluster *adminc
 	if c.LogEvery != 0 && (c.LogEvery < time.Second || c.LogEvery > backup.MaxLogEvery) {
 		return usage("--log-every is %v: it must be from 1s to 1m, because the nodes must retain their logs for that long", c.LogEvery)
 	}
-	return c.with(ctx, std, cluster, func(archive *backup.Archive, o backup.Options) error {
+	return c.with(ctx, std, func(archive *backup.Archive, o backup.Options) error {
 		return archive.Run(ctx, o, backup.Plan{Schedule: schedule, LogEvery: c.LogEvery, Made: func(cut *backup.Cut) {
-			warnOfLanes(ctx, cluster, o.Remark)
+			warnOfLanes(ctx, c.cluster, o.Remark)
 			if err := c.pruneAndReport(ctx, std.out, archive, cut); err != nil {
 				o.Remark(err.Error())
 			}

@@ -9,9 +9,8 @@ import (
 	"strings"
 	"time"
 
-	nodev1 "writ/proto/writ/node/v1"
-
 	"writ/internal/services/backup"
+	"writ/internal/tools/adminclient"
 )
 
 // This file has the backup subcommands that need no cluster.
@@ -60,6 +59,41 @@ func (p *backupPoint) open(ctx context.Context, progress *tracker) (_ *backup.Ar
 	return archive, point, err
 }
 
+// unpack unpacks the shards of the restore point into a directory.
+func (p *backupPoint) unpack(ctx context.Context, std streams, dir string) (*backup.Cut, error) {
+	progress := newTracker(std.err)
+	archive, point, err := p.open(ctx, progress)
+	if err != nil {
+		return nil, err
+	}
+	return archive.Materialise(ctx, point, dir, progress.follow)
+}
+
+// backupReader holds the flags of the subcommands that can read the backup that their flag --from locates.
+type backupReader struct {
+	Backup  *string `xor:"point" placeholder:"ID" requires:"from" help:"With --from: ID of a backup, from \"writ backup list\". Default: the latest state, including the archived log."`
+	At      *string `xor:"point" placeholder:"TIME" requires:"from" help:"With --from: use the latest restore point that contains nothing after this time, e.g. 2026-03-01T14:30:00Z."`
+	KeyFile string  `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"With --from: file with the secret key, if the backup is encrypted."`
+	Scratch string  `placeholder:"DIR" requires:"from" help:"With --from: directory in which the shards are temporarily unpacked, unencrypted. Default: the system's temporary directory."`
+}
+
+// readBackup unpacks a backup into a temporary directory, and calls read with the paths of its shard files.
+func (r *backupReader) readBackup(ctx context.Context, std streams, from string, read func(ctx context.Context, cut *backup.Cut, files []string) error) error {
+	point := &backupPoint{backupPlace{from}, r.KeyFile, r.Backup, r.At}
+	return inScratch(ctx, r.Scratch, "writ-export-", func(ctx context.Context, dir string) error {
+		cut, err := point.unpack(ctx, std, dir)
+		if err != nil {
+			return err
+		}
+		fmt.Fprintf(std.err, "reading backup %s, cut at %s\n", cut.ID, cut.Until.Format(backup.TimeLayout))
+		var files []string
+		for _, s := range cut.Shards {
+			files = append(files, backup.ShardPath(dir, s.Shard))
+		}
+		return read(ctx, cut, files)
+	})
+}
+
 func (p *backupPoint) verify(ctx context.Context, std streams, dir string) (*backup.Cut, backup.Content, error) {
 	progress := newTracker(std.err)
 	archive, point, err := p.open(ctx, progress)
@@ -89,13 +123,13 @@ func (c *backupVerifyCommand) report(ctx context.Context, std streams) (any, err
 	} else if err != nil {
 		return nil, err
 	}
-	_, err = fmt.Fprintf(std.out, "backup %s is intact: checksums, state hashes, recounts and lanes agree\ncut at %s; shards: %d, entities: %d, keys: %d, lanes: %d, events in flight: %d\n",
+	fmt.Fprintf(std.out, "backup %s is intact: checksums, state hashes, recounts and lanes agree\ncut at %s; shards: %d, entities: %d, keys: %d, lanes: %d, events in flight: %d\n",
 		cut.ID, cut.Until.Format(backup.TimeLayout), len(cut.Shards), found.Entities, found.Keys, found.Lanes, found.Pending)
 	return struct {
 		Healthy bool `json:"sound"`
 		backup.Summary
 		backup.Content
-	}{true, cut.Summary(), found}, err
+	}{true, cut.Summary(), found}, nil
 }
 
 type backupListCommand struct {
@@ -136,11 +170,16 @@ type retentionFlags struct {
 	KeepFor time.Duration `placeholder:"168h" help:"Keep the backups that are needed to restore any time within this period."`
 }
 
-func (f *retentionFlags) retention() (backup.Retention, error) {
+// Validate is a hook of the parser.
+func (f *retentionFlags) Validate() error {
 	if f.Keep < 0 || f.KeepFor < 0 {
-		return backup.Retention{}, usage("--keep and --keep-for must not be negative")
+		return errors.New("--keep and --keep-for must not be negative")
 	}
-	return backup.Retention{Count: f.Keep, Age: f.KeepFor}, nil
+	return nil
+}
+
+func (f *retentionFlags) retention() backup.Retention {
+	return backup.Retention{Count: f.Keep, Age: f.KeepFor}
 }
 
 type backupPruneCommand struct {
@@ -149,22 +188,28 @@ type backupPruneCommand struct {
 	changeFlags    `embed:""`
 }
 
-func (c *backupPruneCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
-	rules, err := c.retention()
-	if err != nil {
-		return nil, err
+// plan plans to remove the backups that the flags do not keep. The result of a dry run has only their ids.
+func (c *backupPruneCommand) plan(std streams) adminclient.Operation[*backup.Pruned] {
+	return func(ctx context.Context, dryRun bool) (*backup.Pruned, error) {
+		archive, l, err := c.list(ctx, std)
+		switch {
+		case err != nil:
+			return nil, err
+		case dryRun:
+			return &backup.Pruned{Removed: c.retention().Expired(l)}, nil
+		}
+		return archive.Prune(ctx, c.retention())
 	}
-	archive, l, err := c.list(ctx, std)
+}
+
+func (c *backupPruneCommand) change(ctx context.Context, std streams) (any, error) {
+	pruned, err := c.plan(std).Run(ctx, c.preview)
 	switch {
 	case err != nil:
 		return nil, err
-	case c.DryRun:
-		_, err = fmt.Fprintln(std.out, "would remove", cmp.Or(strings.Join(rules.Expired(l), ", "), "no backup"))
-		return map[string][]string{"would_remove": rules.Expired(l)}, err
-	}
-	pruned, err := archive.Prune(ctx, rules)
-	if err != nil {
-		return nil, err
+	case c.preview:
+		fmt.Fprintln(std.out, "would remove", cmp.Or(strings.Join(pruned.Removed, ", "), "no backup"))
+		return map[string][]string{"would_remove": pruned.Removed}, nil
 	}
 	printPruned(std.out, pruned)
 	return pruned, nil

@@ -332,12 +332,12 @@ func TestCompactFollowsASplit(t *testing.T) { virtual.Test(t, testCompactFollows
 func testCompactFollowsASplit(t *testing.T) {
 	c := operate(t, 1, account.Kinds, twoShards)
 	admin := splitsFirst{nodev1.NewAdminServiceClient(c.conn()), sync.OnceFunc(func() { c.writ("cluster", "split", "1") })}
-	done, err := new(clusterCompactCommand).compact(t.Context(), streams{out: io.Discard}, admin, func(ctx context.Context) (*nodev1.StatusResponse, error) {
-		return admin.Status(ctx, &nodev1.StatusRequest{})
-	})
-	noError(t, err)
+	plan := &adminclient.Compaction{Admin: admin}
+	noError(t, plan.Plan(t.Context()))
+	noError(t, applyCompaction(t.Context(), streams{out: io.Discard, err: io.Discard}, plan))
+	done := plan.Replicas
 	for _, shard := range []uint32{0, 4, 5} {
-		if !slices.ContainsFunc(done, func(r compactedReplica) bool { return r.Shard == shard }) {
+		if !slices.ContainsFunc(done, func(r adminclient.CompactedReplica) bool { return r.Shard == shard }) {
 			t.Errorf("shard %d is not among %v", shard, done)
 		}
 	}

@@ -44,7 +44,8 @@ func (c *benchCommand) report(ctx context.Context, std streams) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err = printBench(std.out, report); err == nil && (!report.Audit.OK || report.DuplicatesMismatch > 0) {
+	printBench(std.out, report)
+	if !report.Audit.OK || report.DuplicatesMismatch > 0 {
 		err = errors.New("the audit did not pass, so the figures above are not valid")
 	}
 	return report, err
@@ -79,7 +80,7 @@ func (c *benchCommand) validate() error {
 	return nil
 }
 
-func printBench(w io.Writer, r *bench.Report) error {
+func printBench(w io.Writer, r *bench.Report) {
 	what, events := "command", fmt.Sprintf("    applied at the consumer  %.0f/s (drained %.1f s after the last answer)", r.AppliedPerS, r.DrainS)
 	if bench.ReadsOnly(r.Load) {
 		what, events = "read", ""
@@ -100,5 +101,5 @@ func printBench(w io.Writer, r *bench.Report) error {
 		fmt.Fprintln(w, "CPU           unknown: --addr must name every node, and each must report its CPU time")
 	}
 	fmt.Fprintf(w, "retries %d, duplicates sent %d (answered differently: %d), failed %d\n", r.Retries, r.DuplicatesSent, r.DuplicatesMismatch, r.Failed)
-	return printAudit(w, r.Audit)
+	printAudit(w, r.Audit)
 }

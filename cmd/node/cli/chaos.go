@@ -19,6 +19,7 @@ import (
 	"writ/base/system"
 	"writ/cmd/node/node"
 	"writ/internal/tools/adminclient"
+	"writ/internal/tools/adminclient/appchange"
 	"writ/internal/tools/chaos"
 )
 
@@ -170,7 +171,7 @@ func (c *chaosCommand) readApps(ctx context.Context, std streams, config *chaos.
 	config.Deploy = func(ctx context.Context, cluster *adminclient.Cluster) error {
 		for _, line := range manifests {
 			var findings strings.Builder
-			if _, err := deployApp(ctx, cluster, streams{out: &findings, err: std.err}, line, deployOptions{}); err != nil {
+			if err := deployApp(ctx, cluster, streams{out: &findings, err: std.err}, line, appchange.Options{}); err != nil {
 				return fmt.Errorf("deploy: %w\n%s", adminclient.Readable(err), &findings)
 			}
 		}

@@ -14,7 +14,7 @@ import (
 	"writ/base/textutil"
 	"writ/internal/node/workersink"
 	"writ/internal/services/readers"
-	"writ/internal/tools/adminclient"
+	"writ/internal/tools/adminclient/appchange"
 	"writ/internal/tools/deploycheck"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -29,7 +29,7 @@ type checkCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *checkCommand) Run(ctx context.Context, kinds definers, std streams, cluster *adminclient.Cluster) error {
+func (c *checkCommand) Run(ctx context.Context, kinds definers, std streams) error {
 	kinds = c.hosted(kinds)
 	registry, err := readers.All().NewRegistry(kinds...)
 	if err == nil {
@@ -39,7 +39,7 @@ func (c *checkCommand) Run(ctx context.Context, kinds definers, std streams, clu
 		return fmt.Errorf("a node would not start: %w", err)
 	}
 	end := showWait(std.err, checkingStored)
-	report, err := c.compare(ctx, cluster, kinds)
+	report, err := c.compare(ctx, kinds)
 	end()
 	if err != nil {
 		return err
@@ -60,9 +60,9 @@ func printChanges(std streams, report *schema.Report) (breaking int) {
 	return breaking
 }
 
-func (c *checkCommand) compare(ctx context.Context, cluster *adminclient.Cluster, kinds definers) (*schema.Report, error) {
+func (c *checkCommand) compare(ctx context.Context, kinds definers) (*schema.Report, error) {
 	// Include the kinds of the deployed apps, because a node that runs this binary would serve them too.
-	infos, err := listApps(ctx, cluster, &nodev1.ListAppsRequest{Manifests: true})
+	infos, err := appchange.List(ctx, c.cluster, &nodev1.ListAppsRequest{Manifests: true})
 	if err != nil {
 		return nil, err
 	}
@@ -74,12 +74,12 @@ func (c *checkCommand) compare(ctx context.Context, cluster *adminclient.Cluster
 	if err != nil {
 		return nil, fmt.Errorf("a node could not serve the deployed apps: %w", err)
 	}
-	deployed, err := deploycheck.Read(ctx, cluster, c.SkipCount)
+	deployed, err := deploycheck.Read(ctx, c.cluster, c.SkipCount)
 	if err != nil {
 		return nil, err
 	}
 	return deploycheck.Retry(ctx, func() (*schema.Report, error) {
-		types := cluster.Schemas(ctx).Of("writ.intake") // it is compiled into every node
+		types := c.cluster.Schemas(ctx).Of("writ.intake") // it is compiled into every node
 		deployed.Message = func(name protoreflect.FullName) (protoreflect.MessageDescriptor, error) {
 			if schema.OwnMessage(name) {
 				return nil, nil
@@ -94,7 +94,7 @@ func (c *checkCommand) compare(ctx context.Context, cluster *adminclient.Cluster
 			// A waiting event that has lost its handler is reported under its message's name too.
 			return schema.OwnMessage(protoreflect.FullName(c.Subject)) && !c.Breaks
 		})
-		effects, err := deploycheck.ImpactOfBinary(ctx, cluster.Admin(), deployed.History, registry)
+		effects, err := deploycheck.ImpactOfBinary(ctx, c.admin, deployed.History, registry)
 		report.Add(effects...)
 		return report, err
 	})

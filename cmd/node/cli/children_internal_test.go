@@ -11,7 +11,7 @@ import (
 func TestShardTableListsTheChildrenOfASealedShard(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
-	err := printShards(&out, &nodev1.StatusResponse{
+	printShards(&out, &nodev1.StatusResponse{
 		Meta: &nodev1.MetaState{
 			Shards: []*nodev1.ShardPlacement{{Shard: 0}},
 			Splits: []*nodev1.Split{{Parent: 0, Children: []*nodev1.ShardPlacement{{Shard: 1}, {Shard: 2}}}},
@@ -19,7 +19,7 @@ func TestShardTableListsTheChildrenOfASealedShard(t *testing.T) {
 		Shards:   []*nodev1.ShardStatus{{Shard: 0, State: "serving", Leader: "n1"}},
 		Children: []*nodev1.ShardStatus{{Shard: 1, State: "serving", Leader: "n1"}, {Shard: 2, State: "missing"}},
 	})
-	if !regexp.MustCompile(`\n0 .* sealed\n1 .* serving\n2 .* missing\n`).MatchString(out.String()) || err != nil {
-		t.Errorf("%v\n%s", err, &out)
+	if !regexp.MustCompile(`\n0 .* sealed\n1 .* serving\n2 .* missing\n`).MatchString(out.String()) {
+		t.Error(&out)
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os"
 	"os/exec"
@@ -326,8 +325,8 @@ func TestCommandLines(t *testing.T) {
 		"lanes skip --destination statement/ --yes":                             {2, []string{`--destination "statement/": give KIND/ID or KIND`}},
 		"lanes list --destination /all":                                         {2, []string{`--destination "/all": give KIND/ID or KIND`}},
 		"outbox list --destination statement/":                                  {2, []string{`--destination "statement/": give KIND/ID or KIND`}},
-		"lanes replay --tenant default --destination= --yes":                    {2, []string{"--destination: it is empty: give a value, or leave the filter out"}},
-		"lanes skip --kind account --entity= --yes":                             {2, []string{"--entity: it is empty"}},
+		"lanes replay --tenant default --destination= --yes":                    {2, []string{"--destination is empty: give a value, or leave the flag out"}},
+		"lanes skip --kind account --entity= --yes":                             {2, []string{"--entity is empty"}},
 		"lanes pause --destination ledger --yes":                                {1, []string{`kind "ledger" ` + registered}},
 		"lanes show account/a":                                                  {2, []string{"name the destination, too", "account/a statement/all"}},
 		"lanes show account/a ledger/all":                                       {1, []string{`kind "ledger" ` + registered}},
@@ -617,7 +616,7 @@ func TestNodesThatKnowNothing(t *testing.T) {
 		if err := adminclient.EachShard(t.Context(), admin, func(uint32) error { return nil }); err == nil || !strings.Contains(err.Error(), what) {
 			t.Errorf("shards: %v", err)
 		}
-		if err := eachNode(t.Context(), admin, streams{io.Discard, io.Discard}, func(string) error { return nil }); err == nil || !strings.Contains(err.Error(), what) {
+		if _, err := adminclient.AskNodes(t.Context(), admin, func(node string) (string, error) { return node, nil }); err == nil || !strings.Contains(err.Error(), what) {
 			t.Errorf("nodes: %v", err)
 		}
 	})
@@ -657,9 +656,9 @@ func TestLaneFilter(t *testing.T) {
 		filter laneFilter
 		want   *nodev1.LaneFilter // nil: refused
 	}{
-		"an entity":                  {laneFilter{Entity: "account/a"}, &nodev1.LaneFilter{SourceKind: "account", SourceId: "a"}},
+		"an entity":                  {laneFilter{Entity: "account/a"}, &nodev1.LaneFilter{Tenant: "default", SourceKind: "account", SourceId: "a"}},
 		"an entity of a tenant":      {laneFilter{Entity: "account/a", Tenant: "acme"}, &nodev1.LaneFilter{Tenant: "acme", SourceKind: "account", SourceId: "a"}},
-		"its kind, too":              {laneFilter{Entity: "account/a", Kind: "account"}, &nodev1.LaneFilter{SourceKind: "account", SourceId: "a"}},
+		"its kind, too":              {laneFilter{Entity: "account/a", Kind: "account"}, &nodev1.LaneFilter{Tenant: "default", SourceKind: "account", SourceId: "a"}},
 		"another kind":               {laneFilter{Entity: "account/a", Kind: "statement"}, nil},
 		"no entity":                  {laneFilter{Entity: "account/"}, nil},
 		"a kind, of all tenants":     {laneFilter{Kind: "account"}, &nodev1.LaneFilter{SourceKind: "account"}},
@@ -669,7 +668,8 @@ func TestLaneFilter(t *testing.T) {
 		"a destination without kind": {laneFilter{Destination: "/all"}, nil},
 		"neither":                    {laneFilter{Destination: "/"}, nil},
 	} {
-		got, err := tt.filter.proto()
+		tt.filter.cluster = adminclient.NewCluster(adminclient.Config{}) // without a token, it needs no node to know the tenant
+		got, err := tt.filter.resolve(t.Context())
 		if tt.want == nil {
 			if _, usage := errors.AsType[*exitcode.UsageError](err); !usage {
 				t.Errorf("%s: %v, %v", name, got, err)

@@ -14,6 +14,7 @@ import (
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
+	"writ/sharding/cluster"
 )
 
 // clusterCommand groups the subcommands that manage nodes and shards.
@@ -66,7 +67,8 @@ func (c *clusterStatusCommand) report(ctx context.Context, std streams) (any, er
 	}
 	if warnIfUnknown(std.out, s) {
 		printProblemList(std.out, s.GetProblems())
-		return s, printNodes(std.out, s, c.nodes(s))
+		printNodes(std.out, s, c.nodes(s))
+		return s, nil
 	}
 	fmt.Fprintf(std.out, "cluster %s, %s, %s, replication %d, meta leader %s (as %s sees it)\n",
 		s.GetClusterId(), count(len(c.nodes(s)), "node"), count(len(s.GetMeta().GetShards()), "shard"), s.GetMeta().GetReplication(), cmp.Or(s.GetMetaLeader(), "unknown"), s.GetNode())
@@ -74,13 +76,13 @@ func (c *clusterStatusCommand) report(ctx context.Context, std streams) (any, er
 	printClockSpread(std.out, s)
 	fmt.Fprintln(std.out, formatLine(s))
 	fmt.Fprintf(std.out, "time zone rules %s (on %s)\n", cmp.Or(s.GetTimeZones(), "unknown"), s.GetNode())
-	printSplitStatus(std.out, s)
+	fmt.Fprintln(std.out, autoSplitLine(cluster.AutoSplitOf(s.GetMeta())))
+	printSplits(std.out, s)
 	fmt.Fprintln(std.out, restoredLine(s.GetMeta()))
-	if err := printNodes(std.out, s, c.nodes(s)); err != nil {
-		return nil, err
-	}
+	printNodes(std.out, s, c.nodes(s))
 	fmt.Fprintln(std.out)
-	return s, printShards(std.out, s)
+	printShards(std.out, s)
+	return s, nil
 }
 
 // warnIfUnknown prints a line and returns true if the node does not know its cluster, which would otherwise look empty.
@@ -132,7 +134,8 @@ func (c *clusterNodesCommand) report(ctx context.Context, std streams) (any, err
 		return nil, err
 	}
 	warnIfUnknown(std.err, s)
-	return s.GetMeta(), printNodes(std.out, s, c.nodes(s))
+	printNodes(std.out, s, c.nodes(s))
+	return s.GetMeta(), nil
 }
 
 // clusterShardsCommand lists the shards and their replicas.
@@ -146,14 +149,11 @@ func (c *clusterShardsCommand) report(ctx context.Context, std streams) (any, er
 		return nil, err
 	}
 	warnIfUnknown(std.err, s)
-	return s, printShards(std.out, s)
+	printShards(std.out, s)
+	return s, nil
 }
 
-func printNodes(w io.Writer, s *nodev1.StatusResponse, names []string) error {
-	members := map[string]*nodev1.MemberStatus{}
-	for _, m := range s.GetMembers() {
-		members[m.GetName()] = m
-	}
+func printNodes(w io.Writer, s *nodev1.StatusResponse, names []string) {
 	replicas, leads := map[string]int{}, map[string]int{}
 	for _, p := range s.GetMeta().GetShards() {
 		for _, r := range p.GetReplicas() {
@@ -165,11 +165,11 @@ func printNodes(w io.Writer, s *nodev1.StatusResponse, names []string) error {
 	}
 	table := newTable(w, "NODE", "STATE", "ALIVE", "ZONE", "REPLICAS", "LEADS", "META", "FORMATS", "GRPC", "INCARNATION", "BUILD")
 	for _, name := range names {
-		n, m := s.GetMeta().GetNodes()[name], members[name]
+		n, m := s.GetMeta().GetNodes()[name], adminclient.MemberOf(s, name)
 		table.row(name, strings.ToLower(n.GetState().String()), yesNo(m.GetAlive()),
 			cmp.Or(n.GetZone(), "-"), replicas[name], leads[name], metaRole(s, name), formatRange(n.GetFormatMax()), cmp.Or(m.GetGrpc(), "-"), n.GetIncarnation(), cmp.Or(m.GetBuild(), "-"))
 	}
-	return table.Flush()
+	table.end()
 }
 
 // metaRole returns a node's role in the meta group.
@@ -183,7 +183,7 @@ func metaRole(s *nodev1.StatusResponse, node string) string {
 	return "-"
 }
 
-func printShards(w io.Writer, s *nodev1.StatusResponse) error {
+func printShards(w io.Writer, s *nodev1.StatusResponse) {
 	local := map[uint32]*nodev1.ShardStatus{}
 	for _, sh := range slices.Concat(s.GetShards(), s.GetChildren()) {
 		local[sh.GetShard()] = sh
@@ -191,10 +191,6 @@ func printShards(w io.Writer, s *nodev1.StatusResponse) error {
 	table := newTable(w, "SHARD", "LEADER", "PREFERRED", "TERM", "REPLICAS", "VOTERS", "LEARNERS", "APPLIED", "RANGE", "STATE")
 	places, sealed := withChildren(s.GetMeta(), local)
 	for _, p := range places {
-		placed := make([]string, 0, len(p.GetReplicas()))
-		for _, r := range p.GetReplicas() {
-			placed = append(placed, r.GetNode())
-		}
 		sh := local[p.GetShard()]
 		state := cmp.Or(sh.GetState(), "elsewhere")
 		if sealed[p.GetShard()] {
@@ -206,19 +202,16 @@ func printShards(w io.Writer, s *nodev1.StatusResponse) error {
 			state += ": " + sh.GetReason()
 		}
 		table.row(p.GetShard(), cmp.Or(sh.GetLeader(), "-"), cmp.Or(p.GetPreferred(), "-"), sh.GetTerm(),
-			strings.Join(placed, ","), cmp.Or(strings.Join(sh.GetVoters(), ","), "-"), cmp.Or(strings.Join(sh.GetLearners(), ","), "-"), sh.GetAppliedIndex(),
+			strings.Join(adminclient.PlacedOn(p), ","), cmp.Or(strings.Join(sh.GetVoters(), ","), "-"), cmp.Or(strings.Join(sh.GetLearners(), ","), "-"), sh.GetAppliedIndex(),
 			fmt.Sprintf("%04x-%04x", p.GetRangeFirst()>>48, p.GetRangeLast()>>48), state)
 	}
-	if err := table.Flush(); err != nil {
-		return err
-	}
+	table.end()
 	if s.GetMeta().GetNodes()[s.GetNode()].GetState() == nodev1.NodeEntry_REMOVED {
 		fmt.Fprintf(w, "\n%s has been removed and no longer receives updates: ask another node with --addr\n", s.GetNode())
 	}
 	if slices.ContainsFunc(s.GetShards(), func(sh *nodev1.ShardStatus) bool { return sh.GetState() == "quarantined" }) {
 		fmt.Fprintln(w, "\nA quarantined replica is replaced immediately. If the replacement is also damaged, the next one is created after --dead-grace (default 5m). Check the node's disk.")
 	}
-	return nil
 }
 
 func yesNo(b bool) string {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -15,24 +16,18 @@ type clusterAcceptCommand struct {
 	Yes         bool   `help:"Accept the changes. Without it, they are only listed."`
 }
 
-func (c *clusterAcceptCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
-	res, err := admin.AcceptKinds(ctx, &nodev1.AcceptKindsRequest{Node: c.Node})
-	if err == nil && c.Yes && len(res.GetChanges()) > 0 {
-		res, err = admin.AcceptKinds(ctx, &nodev1.AcceptKindsRequest{Node: c.Node, Changes: res.GetChanges()})
-	}
-	if err != nil {
-		return nil, err
-	}
-	for _, change := range res.GetChanges() {
-		fmt.Fprintf(std.out, "BREAKS  %s\n", oneLine(change))
-	}
-	switch {
-	case res.GetAccepted():
-		_, err = fmt.Fprintf(std.out, "accepted: %s serves now, and so will every node that starts with its binary\n", c.Node)
-	case len(res.GetChanges()) == 0:
-		_, err = fmt.Fprintf(std.out, "%s does not refuse to serve: nothing to accept\n", c.Node)
-	default:
-		_, err = fmt.Fprintf(std.out, "nothing was changed: roll %s back, or add --yes if no stored data is affected or you can afford to lose it\n", c.Node)
-	}
-	return res, err
+func (c *clusterAcceptCommand) change(ctx context.Context, std streams) (any, error) {
+	return perform(ctx, &c.changeFlags, adminclient.PlanAccept(c.admin, c.Node), func(res *nodev1.AcceptKindsResponse) {
+		for _, change := range res.GetChanges() {
+			fmt.Fprintf(std.out, "BREAKS  %s\n", oneLine(change))
+		}
+		switch {
+		case res.GetAccepted():
+			fmt.Fprintf(std.out, "accepted: %s serves now, and so will every node that starts with its binary\n", c.Node)
+		case len(res.GetChanges()) == 0:
+			fmt.Fprintf(std.out, "%s does not refuse to serve: nothing to accept\n", c.Node)
+		default:
+			fmt.Fprintf(std.out, "nothing was changed: roll %s back, or add --yes if no stored data is affected or you can afford to lose it\n", c.Node)
+		}
+	})
 }

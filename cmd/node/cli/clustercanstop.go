@@ -40,13 +40,13 @@ func (c *clusterCanStopCommand) report(ctx context.Context, std streams) (any, e
 		c.Holder, _ = os.Hostname() // the cluster refuses an empty name
 	}
 	if c.Release {
-		if _, err := c.reserve(ctx, c.cluster); err != nil {
+		if _, err := c.reserve(ctx); err != nil {
 			return nil, err
 		}
 		fmt.Fprintf(std.out, "%s has no reservation for %s any more\n", c.Holder, c.Node)
 		return canStopResult{c.Node, false, []string{}}, nil
 	}
-	check, err := c.await(ctx, c.cluster)
+	check, err := c.await(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -63,10 +63,10 @@ func (c *clusterCanStopCommand) report(ctx context.Context, std streams) (any, e
 }
 
 // await repeats the check until the node can stop or --wait has passed, and returns the last result.
-func (c *clusterCanStopCommand) await(ctx context.Context, cluster *adminclient.Cluster) (*nodev1.StopCheck, error) {
+func (c *clusterCanStopCommand) await(ctx context.Context) (*nodev1.StopCheck, error) {
 	deadline := time.Now().Add(c.Wait)
 	for {
-		check, err := c.check(ctx, cluster)
+		check, err := c.check(ctx)
 		final := check.GetCanStop() || err != nil && !adminclient.Unreachable(err)
 		if final || !time.Now().Before(deadline) || !syncutil.Sleep(ctx, canStopRetry) {
 			return check, err
@@ -74,19 +74,15 @@ func (c *clusterCanStopCommand) await(ctx context.Context, cluster *adminclient.
 	}
 }
 
-func (c *clusterCanStopCommand) check(ctx context.Context, cluster *adminclient.Cluster) (*nodev1.StopCheck, error) {
-	s, err := adminclient.Ask(ctx, cluster, nodev1.NewAdminServiceClient, nodev1.AdminServiceClient.Status, &nodev1.StatusRequest{StopNode: c.Node})
-	switch {
-	case err == nil && s.GetStopCheck() == nil:
-		return nil, fmt.Errorf(`node %s runs version %s, which cannot check this: give --addr of an upgraded node, or else check that "writ health" succeeds on every other node`,
-			s.GetNode(), s.GetVersion())
-	case c.Reserve > 0 && s.GetStopCheck().GetCanStop(): // not sooner, because each attempt is written to the audit log
-		return c.reserve(ctx, cluster)
+func (c *clusterCanStopCommand) check(ctx context.Context) (*nodev1.StopCheck, error) {
+	s, err := adminclient.Ask(ctx, c.cluster, nodev1.NewAdminServiceClient, nodev1.AdminServiceClient.Status, &nodev1.StatusRequest{StopNode: c.Node})
+	if c.Reserve > 0 && s.GetStopCheck().GetCanStop() { // not sooner, because each attempt is written to the audit log
+		return c.reserve(ctx)
 	}
 	return s.GetStopCheck(), err
 }
 
-func (c *clusterCanStopCommand) reserve(ctx context.Context, cluster *adminclient.Cluster) (*nodev1.StopCheck, error) {
-	res, err := cluster.Admin().ReserveStop(ctx, &nodev1.ReserveStopRequest{Node: c.Node, Holder: c.Holder, Duration: int64(c.Reserve)})
+func (c *clusterCanStopCommand) reserve(ctx context.Context) (*nodev1.StopCheck, error) {
+	res, err := c.admin.ReserveStop(ctx, &nodev1.ReserveStopRequest{Node: c.Node, Holder: c.Holder, Duration: int64(c.Reserve)})
 	return res.GetCheck(), err
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"writ/internal/tools/adminclient"
 	"writ/test/helpers/virtual"
 )
 
@@ -21,7 +22,9 @@ func testClusterCompact(t *testing.T) {
 	}
 	deposit := []string{"submit", "--kind", "account", "--id", "a", "--key", "k", "--command", "writ.account.v1.Deposit", "--json", `{"amount_minor": 5, "currency": "EUR"}`}
 	must(deposit...)
-	var done struct{ Replicas []compactedReplica }
+	var done struct {
+		Replicas []adminclient.CompactedReplica
+	}
 	if err := json.Unmarshal([]byte(must("cluster", "compact", "--json")), &done); err != nil || len(done.Replicas) != 4*3 {
 		t.Fatalf("%v, %v", done, err)
 	}

@@ -43,7 +43,7 @@ type clusterDrainCommand struct {
 	Undo      bool   `help:"End the drain, so that the node accepts replicas and leaderships again."`
 }
 
-func (c *clusterDrainCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+func (c *clusterDrainCommand) change(ctx context.Context, std streams) (any, error) {
 	if c.Undo {
 		return c.setState(ctx, std, c.Node, nodev1.NodeEntry_ACTIVE)
 	}
@@ -56,7 +56,7 @@ type clusterRemoveCommand struct {
 	Node      string `arg:"" help:"Name of the node."`
 }
 
-func (c *clusterRemoveCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+func (c *clusterRemoveCommand) change(ctx context.Context, std streams) (any, error) {
 	c.warnOfSeeds(ctx, std)
 	return c.setState(ctx, std, c.Node, nodev1.NodeEntry_REMOVED)
 }
@@ -77,7 +77,7 @@ func (f *waitFlags) setState(ctx context.Context, std streams, node string, stat
 	if done == nil {
 		return nil, err
 	}
-	if f.DryRun {
+	if f.preview {
 		state, done.Left = plan.Status.GetMeta().GetNodes()[node].GetState(), &plan.Work
 	}
 	return nodeResult{Node: node, State: strings.ToLower(state.String()), Progress: *done}, err
@@ -86,7 +86,7 @@ func (f *waitFlags) setState(ctx context.Context, std streams, node string, stat
 // run previews a plan, or applies it and shows the progress of a step. At each poll it calls poll, if that is not nil,
 // which returns how much of the remaining work is partly done. The result is nil if the plan was refused.
 func (f *waitFlags) run(ctx context.Context, std streams, plan *adminclient.Background, step string, poll func(*tracker) float64) (*adminclient.Progress, error) {
-	if f.DryRun {
+	if f.preview {
 		if err := plan.Check(ctx); err != nil {
 			return nil, err
 		}
@@ -119,14 +119,14 @@ type clusterMoveCommand struct {
 	To        string `required:"" help:"Node to move the replica or the leadership to."`
 }
 
-func (c *clusterMoveCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+func (c *clusterMoveCommand) change(ctx context.Context, std streams) (any, error) {
 	plan := c.cluster.PlanMove(adminclient.Move{Shard: c.Shard, From: c.From, To: c.To})
 	done, err := c.run(ctx, std, plan, "steps of the move", nil)
 	if done == nil {
 		return nil, err
 	}
 	result := moveResult{Shard: c.Shard, From: c.From, To: c.To, Voters: []string{}, Progress: *done}
-	if now := adminclient.ShardOf(plan.Status, c.Shard); !c.DryRun {
+	if now := adminclient.ShardOf(plan.Status, c.Shard); !c.preview {
 		result.Leader, result.Voters = now.GetLeader(), append(result.Voters, now.GetVoters()...)
 	}
 	return result, err

@@ -29,7 +29,7 @@ type clusterRolloutCommand struct {
 func (c *clusterRolloutCommand) Run(ctx context.Context, std streams) (err error) {
 	r := rollout.Rollout{StatefulSet: c.StatefulSet, SpecID: c.SpecID, Wait: c.Wait, Out: std.out}
 	if c.CheckPods > 0 {
-		if r.Cluster, err = c.nodes(std); err != nil {
+		if r.Cluster, err = c.nodes(ctx, std); err != nil {
 			fmt.Fprintln(std.err, "warning:", err)
 		}
 		if strings.HasPrefix(c.Addr[0], c.StatefulSet+"-0.") { // it names the nodes as the chart does
@@ -40,7 +40,7 @@ func (c *clusterRolloutCommand) Run(ctx context.Context, std streams) (err error
 	if r.Kube, err = rollout.InCluster(); err != nil {
 		return err
 	}
-	if r.Cluster, err = c.nodes(std); errors.Is(err, errNoRolloutToken) {
+	if r.Cluster, err = c.nodes(ctx, std); errors.Is(err, errNoRolloutToken) {
 		fmt.Fprintf(std.err, "warning: %v, so the nodes are not asked whether one can stop: going by the pods' readiness\n", err)
 	} else if err != nil {
 		return err
@@ -58,11 +58,13 @@ func resolves(ctx context.Context, host string) bool {
 
 var errNoRolloutToken = errors.New("there is no token")
 
+// connect leaves that to nodes, because --check-pods goes on without the cluster.
+func (*clusterRolloutCommand) connect(context.Context, streams) error { return nil }
+
 // nodes returns the connection to the cluster, with the token of --optional-token.
-func (c *clusterRolloutCommand) nodes(std streams) (*adminclient.Cluster, error) {
-	cluster, err := c.ProvideCluster(std)
-	if err != nil || c.OptionalToken == "" {
-		return cluster, err
+func (c *clusterRolloutCommand) nodes(ctx context.Context, std streams) (*adminclient.Cluster, error) {
+	if err := c.target.connect(ctx, std); err != nil || c.OptionalToken == "" {
+		return c.cluster, err
 	}
 	token, err := textutil.ReadFile(c.OptionalToken)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -70,7 +72,7 @@ func (c *clusterRolloutCommand) nodes(std streams) (*adminclient.Cluster, error)
 	} else if err != nil {
 		return nil, err
 	}
-	cluster.Token = strings.TrimSpace(string(token))
-	cluster.Renewals = nil
-	return cluster, nil
+	c.cluster.Token = strings.TrimSpace(string(token))
+	c.cluster.Renewals = nil
+	return c.cluster, nil
 }

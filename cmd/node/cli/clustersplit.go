@@ -5,13 +5,11 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"time"
 
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/sharding/cluster"
 	"writ/sharding/shardmap"
 )
 
@@ -37,7 +35,7 @@ type splitResult struct {
 	adminclient.Progress
 }
 
-func (c *clusterSplitCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+func (c *clusterSplitCommand) change(ctx context.Context, std streams) (any, error) {
 	req, err := c.request()
 	if err != nil {
 		return nil, err
@@ -45,27 +43,24 @@ func (c *clusterSplitCommand) change(ctx context.Context, std streams, _ nodev1.
 	if c.Shard != nil || c.To != nil {
 		return c.split(ctx, std, c.cluster.PlanSplit(req))
 	}
-	res, err := c.cluster.PlanSplitSettings(req).Run(ctx, c.DryRun)
-	switch {
-	case err != nil:
-		return nil, err
-	case !c.Cancel:
-		fmt.Fprintln(std.out, c.tense("", "afterwards, ")+autoSplitLine(res.GetAuto()))
-	case c.DryRun:
-		fmt.Fprintf(std.out, "would cancel %s\n", count(len(res.GetCancelled()), "split"))
-	default:
-		printCancelled(std.out, res)
-	}
-	return res, nil
+	return perform(ctx, &c.changeFlags, c.cluster.PlanSplitSettings(req), func(res *nodev1.SplitResponse) {
+		switch {
+		case !c.Cancel:
+			fmt.Fprintln(std.out, c.tense("", "afterwards, ")+autoSplitLine(res.GetAuto()))
+		case c.preview:
+			fmt.Fprintf(std.out, "would cancel %s\n", count(len(res.GetCancelled()), "split"))
+		default:
+			printCancelled(std.out, res)
+		}
+	})
 }
 
 func (c *clusterSplitCommand) request() (*nodev1.SplitRequest, error) {
-	requests := slices.DeleteFunc([]bool{c.Shard != nil, c.To != nil, c.Cancel, c.Auto != ""}, func(given bool) bool { return !given })
 	thresholds := c.MaxSizeMB != nil || c.MinSizeMB != nil || c.ShardsPerNode != nil || c.MaxRate != nil || c.BusyFor != nil
 	switch {
 	case thresholds && c.Auto == "":
 		return nil, usage("the thresholds of automatic splits need --auto on or --auto off")
-	case len(requests) != 1:
+	case !exactlyOne(c.Shard != nil, c.To != nil, c.Cancel, c.Auto != ""):
 		return nil, usage("give exactly one of: a shard's number, --to, --cancel, --auto")
 	case c.Shard != nil:
 		return &nodev1.SplitRequest{Order: &nodev1.SplitRequest_Parent{Parent: *c.Shard}}, nil
@@ -144,12 +139,6 @@ func autoSplitLine(a *nodev1.AutoSplit) string {
 	}
 	return fmt.Sprintf("automatic splits are on: above %d MiB, at %d changes per second for %v, and from %d MiB up to %s per node",
 		a.GetMaxBytes()>>20, a.GetMaxRate(), time.Duration(a.GetBusyFor()), a.GetMinBytes()>>20, count(int(a.GetShardsPerNode()), "shard"))
-}
-
-// printSplitStatus prints the settings for automatic splits, and the splits in progress.
-func printSplitStatus(w io.Writer, s *nodev1.StatusResponse) {
-	fmt.Fprintln(w, autoSplitLine(cluster.AutoSplitOf(s.GetMeta())))
-	printSplits(w, s)
 }
 
 func printSplits(w io.Writer, s *nodev1.StatusResponse) {

@@ -15,28 +15,26 @@ type clusterUpgradeCommand struct {
 	changeFlags `embed:""`
 }
 
-func (c *clusterUpgradeCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+func (c *clusterUpgradeCommand) change(ctx context.Context, std streams) (any, error) {
 	s, err := c.cluster.Status(ctx)
 	if err != nil {
 		return nil, err
 	}
-	res, err := c.cluster.PlanUpgrade().Run(ctx, c.DryRun)
-	if err == nil && res.GetTo() >= format.FullRequests {
-		for _, change := range s.GetChangedRequests() {
-			fmt.Fprintln(std.err, oneLine(change))
+	return perform(ctx, &c.changeFlags, c.cluster.PlanUpgrade(), func(res *nodev1.UpgradeResponse) {
+		if res.GetTo() >= format.FullRequests {
+			for _, change := range s.GetChangedRequests() {
+				fmt.Fprintln(std.err, oneLine(change))
+			}
 		}
-	}
-	switch {
-	case err != nil:
-		return nil, err
-	case res.GetTo() == res.GetFrom():
-		_, err = fmt.Fprintf(std.out, "the active format is %d, the newest that the nodes read: nothing to do\n", res.GetTo())
-	case c.DryRun:
-		_, err = fmt.Fprintf(std.out, "would raise the active format from %d to %d, after which no node can be rolled back\n", res.GetFrom(), res.GetTo())
-	default:
-		_, err = fmt.Fprintf(std.out, "the active format is %d now, it was %d\n", res.GetTo(), res.GetFrom())
-	}
-	return res, err
+		switch {
+		case res.GetTo() == res.GetFrom():
+			fmt.Fprintf(std.out, "the active format is %d, the newest that the nodes read: nothing to do\n", res.GetTo())
+		case c.preview:
+			fmt.Fprintf(std.out, "would raise the active format from %d to %d, after which no node can be rolled back\n", res.GetFrom(), res.GetTo())
+		default:
+			fmt.Fprintf(std.out, "the active format is %d now, it was %d\n", res.GetTo(), res.GetFrom())
+		}
+	})
 }
 
 // formatLine describes the active format, and whether it can be raised.

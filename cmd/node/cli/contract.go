@@ -83,7 +83,7 @@ type contractSetCommand struct {
 	RetryHorizon *time.Duration    `help:"How long clients may retry one key."`
 }
 
-func (c *contractSetCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+func (c *contractSetCommand) change(ctx context.Context, std streams) (any, error) {
 	req := &nodev1.SetContractRequest{WindowByKind: map[string]int64{}}
 	if c.Window != nil {
 		req.Window = new(int64(*c.Window))
@@ -101,14 +101,11 @@ func (c *contractSetCommand) change(ctx context.Context, std streams, _ nodev1.A
 	if req.Window == nil && req.RetryHorizon == nil && len(req.GetWindowByKind()) == 0 {
 		return nil, usage("nothing to change: give --window, --kind or --retry-horizon")
 	}
-	res, err := c.cluster.PlanContract(req).Run(ctx, c.DryRun)
-	if err != nil {
-		return nil, err
-	}
-	fmt.Fprintf(std.out, "window %v, retry horizon %v\n", time.Duration(res.GetContract().GetWindow()), time.Duration(res.GetContract().GetRetryHorizon()))
-	for _, kind := range slices.Sorted(maps.Keys(res.GetContract().GetWindowByKind())) {
-		fmt.Fprintf(std.out, "  kind %s: %v\n", kind, time.Duration(res.GetContract().GetWindowByKind()[kind]))
-	}
-	fmt.Fprintln(std.out, "Keys that are already stored keep their expiry time. A node that was started with a different --window reports window_agreed as not met; give it the new value at its next start.")
-	return res, nil
+	return perform(ctx, &c.changeFlags, c.cluster.PlanContract(req), func(res *nodev1.SetContractResponse) {
+		fmt.Fprintf(std.out, "window %v, retry horizon %v\n", time.Duration(res.GetContract().GetWindow()), time.Duration(res.GetContract().GetRetryHorizon()))
+		for _, kind := range slices.Sorted(maps.Keys(res.GetContract().GetWindowByKind())) {
+			fmt.Fprintf(std.out, "  kind %s: %v\n", kind, time.Duration(res.GetContract().GetWindowByKind()[kind]))
+		}
+		fmt.Fprintln(std.out, "Keys that are already stored keep their expiry time. A node that was started with a different --window reports window_agreed as not met; give it the new value at its next start.")
+	})
 }

@@ -19,6 +19,7 @@ import (
 	"writ/base/system"
 	"writ/cmd/node/node"
 	"writ/internal/tools/adminclient"
+	"writ/internal/tools/adminclient/appchange"
 	"writ/internal/tools/scaffold"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -89,7 +90,7 @@ func (w *devWorker) watch(ctx context.Context) {
 
 // isConnected reports whether every node has a worker of the app.
 func (w *devWorker) isConnected(ctx context.Context, cluster *adminclient.Cluster) bool {
-	all, err := listApps(ctx, cluster, &nodev1.ListAppsRequest{})
+	all, err := appchange.List(ctx, cluster, &nodev1.ListAppsRequest{})
 	workers := slices.Collect(maps.Values(all[w.app].GetCurrentWorkers()))
 	return err == nil && len(workers) >= len(w.nodes) && !slices.Contains(workers, 0)
 }
@@ -113,7 +114,7 @@ func (w *devWorker) awaitConnected(ctx context.Context) {
 // warnOfOldLibrary warns if the worker's library is older than this binary. A project's copy of the library hides
 // an installed package, so an upgrade can otherwise seem to have happened.
 func (w *devWorker) warnOfOldLibrary(ctx context.Context, cluster *adminclient.Cluster) {
-	all, err := listApps(ctx, cluster, &nodev1.ListAppsRequest{Workers: true})
+	all, err := appchange.List(ctx, cluster, &nodev1.ListAppsRequest{Workers: true})
 	if err != nil {
 		return // the next reload checks again
 	}
@@ -182,9 +183,8 @@ func (w *devWorker) reload(ctx context.Context) error {
 	defer cluster.Close()
 	// Undoing an edit is never refused, even if it would be in production.
 	hash := manifest.Hash(line)
-	// The deploy is quiet, because its report would count the workers before this one has started.
-	options := deployOptions{Force: slices.Contains(w.deployed, hash), quiet: true, definitionsFollow: true, acceptsFullRequests: true}
-	if _, err := deployApp(ctx, cluster, w.std, line, options); errors.Is(err, errNameTaken) {
+	options := appchange.Options{Force: slices.Contains(w.deployed, hash), DefinitionsFollow: true, AcceptsFullRequests: true}
+	if err := deployApp(ctx, cluster, w.std, line, options); errors.Is(err, appchange.ErrNameTaken) {
 		return fmt.Errorf("%w (for a new cluster, give \"writ dev\" another --dir)", err)
 	} else if err != nil {
 		return fmt.Errorf("%w (--force is a flag of \"writ deploy\"; to start without the old data, give another --dir)", adminclient.Readable(err))

@@ -175,7 +175,7 @@ func TestForcedRecoverySaysThatItCannotListDirectCalls(t *testing.T) {
 	t.Parallel()
 	for _, forced := range []bool{false, true} {
 		var text strings.Builder
-		noError(t, printRestore(&text, &restore.Report{Forced: forced, Sinks: map[string]uint64{"vendor": 0}}, ""))
+		printRestore(&text, &restore.Report{Forced: forced, Sinks: map[string]uint64{"vendor": 0}}, "")
 		if strings.Contains(text.String(), "Direct calls of sagas") != forced {
 			t.Errorf("forced is %v, and the report says:\n%s", forced, &text)
 		}

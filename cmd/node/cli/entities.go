@@ -45,7 +45,7 @@ type selectionFlags struct {
 	Kind    string        `required:"" help:"Kind of the entities, e.g. account."`
 	Prefix  string        `help:"Only entities whose ID starts with this prefix."`
 	Index   string        `help:"Only entities that have a value in this index."`
-	Value   *string       `help:"With --index: only this exact value."`
+	Value   string        `nonempty:"" help:"With --index: only this exact value."`
 	From    string        `help:"With --index: lower bound, inclusive, compared as text."`
 	To      string        `help:"With --index: upper bound, exclusive, compared as text."`
 	Partial bool          `help:"Answer even if the index, or the first revision of a read model, is still being built."`
@@ -55,17 +55,9 @@ type selectionFlags struct {
 	JSON    bool          `name:"json" help:"Print one JSON object."`
 }
 
-// Validate refuses an empty --value, so that an unset shell variable does not select everything.
-func (f *selectionFlags) Validate() error {
-	if f.Value != nil && *f.Value == "" {
-		return errors.New("--value is empty: give one, or leave it out for any value")
-	}
-	return nil
-}
-
 func (f *selectionFlags) options() client.ListOptions {
 	return client.ListOptions{
-		Prefix: f.Prefix, Index: f.Index, Value: *cmp.Or(f.Value, new("")), AnyValue: f.Value == nil, From: f.From, To: f.To,
+		Prefix: f.Prefix, Index: f.Index, Value: f.Value, AnyValue: f.Value == "", From: f.From, To: f.To,
 		Partial: f.Partial, Deleted: f.Deleted, Stale: f.Stale,
 	}
 }
@@ -86,14 +78,14 @@ type entitiesCountCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *entitiesCountCommand) Run(ctx context.Context, std streams, cl *client.Client) error {
+func (c *entitiesCountCommand) Run(ctx context.Context, std streams) error {
 	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	n, err := client.Count(ctx, cl, anyKind(c.Kind), c.options())
+	n, err := client.Count(ctx, c.client, anyKind(c.Kind), c.options())
 	if err != nil {
 		return err
 	}
-	c.doubtTenant(ctx, std, cl, c.Kind, n.Entities == 0)
+	c.doubtTenant(ctx, std, c.Kind, n.Entities == 0)
 	if c.JSON {
 		return printJSON(std.out, stored.Count{Count: n.Entities, Age: n.Age.Seconds(), Unindexed: n.Unindexed})
 	}
@@ -111,7 +103,7 @@ type entitiesListCommand struct {
 }
 
 // Run implements the subcommand. It prints page by page: a list may be larger than memory.
-func (c *entitiesListCommand) Run(ctx context.Context, std streams, cl *client.Client, schemas *adminclient.Schemas) error {
+func (c *entitiesListCommand) Run(ctx context.Context, std streams) error {
 	all, listed := client.Page[proto.Message]{Next: c.PageToken}, uint64(0)
 	for more := true; more; more = all.Next != "" && (c.Limit == 0 || listed < c.Limit) {
 		opts := c.options()
@@ -120,7 +112,7 @@ func (c *entitiesListCommand) Run(ctx context.Context, std streams, cl *client.C
 			opts.PageSize = uint32(min(uint64(opts.PageSize), c.Limit-listed))
 		}
 		one, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
-		page, err := client.ListPage(one, cl, anyKind(c.Kind), opts)
+		page, err := client.ListPage(one, c.client, anyKind(c.Kind), opts)
 		cancel()
 		c.cluster.Answered()
 		if err != nil {
@@ -129,13 +121,13 @@ func (c *entitiesListCommand) Run(ctx context.Context, std streams, cl *client.C
 			}
 			return err
 		}
-		if err := c.print(std.out, entitiesJSON(schemas.Of(c.Kind), page.Entities), listed == 0); err != nil {
+		if err := c.print(std.out, entitiesJSON(c.schemas.Of(c.Kind), page.Entities), listed == 0); err != nil {
 			return err
 		}
 		listed += uint64(len(page.Entities))
 		all.Next, all.Age, all.Unindexed = page.Next, max(all.Age, page.Age), max(all.Unindexed, page.Unindexed)
 	}
-	c.doubtTenant(ctx, std, cl, c.Kind, listed == 0)
+	c.doubtTenant(ctx, std, c.Kind, listed == 0)
 	return c.conclude(std, all, listed)
 }
 
@@ -219,34 +211,28 @@ type entitiesWatchCommand struct {
 	tenantTarget `embed:""`
 
 	entityFlag `embed:""`
-	Kind       string  `help:"Watch all entities of this kind, e.g. account."`
-	ID         *string `name:"id" help:"Only this entity."`
-	Cursor     string  `help:"Continue an earlier watch from its cursor."`
-	Existing   bool    `help:"Without --cursor: start by printing all existing entities."`
-	Once       bool    `help:"Exit after catching up instead of waiting for more changes."`
-	JSON       bool    `name:"json" help:"Print one JSON object per line, each with a batch of entities and its cursor."`
+	Kind       string `help:"Watch all entities of this kind, e.g. account."`
+	ID         string `name:"id" nonempty:"" help:"Only this entity."`
+	Cursor     string `help:"Continue an earlier watch from its cursor."`
+	Existing   bool   `help:"Without --cursor: start by printing all existing entities."`
+	Once       bool   `help:"Exit after catching up instead of waiting for more changes."`
+	JSON       bool   `name:"json" help:"Print one JSON object per line, each with a batch of entities and its cursor."`
 }
 
 func (c *entitiesWatchCommand) resolveEntity() error {
 	if c.Entity == nil && c.Kind == "" {
 		return usage("give --kind, or --entity KIND/ID")
 	}
-	if c.Entity != nil {
-		c.ID = cmp.Or(c.ID, new(""))
-	}
-	return c.split(&c.Kind, c.ID)
+	return c.split(&c.Kind, &c.ID)
 }
 
 // Run implements the subcommand.
-func (c *entitiesWatchCommand) Run(ctx context.Context, std streams, cl *client.Client, schemas *adminclient.Schemas) error {
-	if c.ID != nil && *c.ID == "" {
-		return usage("--id is empty: leave it out to watch the whole kind")
-	}
+func (c *entitiesWatchCommand) Run(ctx context.Context, std streams) error {
 	var err error
 	cursor, empty := "", true
-	for batch, failure := range client.Watch(ctx, cl, anyKind(c.Kind), client.WatchOptions{ID: *cmp.Or(c.ID, new("")), Cursor: c.Cursor, Existing: c.Existing}) {
+	for batch, failure := range client.Watch(ctx, c.client, anyKind(c.Kind), client.WatchOptions{ID: c.ID, Cursor: c.Cursor, Existing: c.Existing}) {
 		if err = failure; err == nil {
-			err = c.print(std.out, stored.Changes{Entities: entitiesJSON(schemas.Of(c.Kind), batch.Entities), Cursor: batch.Cursor, CaughtUp: batch.CaughtUp})
+			err = c.print(std.out, stored.Changes{Entities: entitiesJSON(c.schemas.Of(c.Kind), batch.Entities), Cursor: batch.Cursor, CaughtUp: batch.CaughtUp})
 		}
 		if err != nil {
 			break

@@ -20,19 +20,18 @@ type entitiesBusiestCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *entitiesBusiestCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+func (c *entitiesBusiestCommand) Run(ctx context.Context, std streams) error {
 	if c.Limit < 1 || c.Limit > 1000 {
 		return usage("--limit must be from 1 to 1000")
 	}
-	var list []*nodev1.BusyEntity
-	failed := eachNode(ctx, admin, std, func(node string) error {
-		res, err := admin.ListBusiest(ctx, &nodev1.ListBusiestRequest{Node: node, Limit: c.Limit})
-		list = append(list, res.GetEntities()...)
-		return err
+	byNode, failed := adminclient.AskNodes(ctx, c.admin, func(node string) ([]*nodev1.BusyEntity, error) {
+		res, err := c.admin.ListBusiest(ctx, &nodev1.ListBusiestRequest{Node: node, Limit: c.Limit})
+		return res.GetEntities(), err
 	})
-	if adminclient.Unreachable(failed) {
+	if byNode == nil {
 		return failed
 	}
+	list := slices.Concat(byNode...)
 	slices.SortStableFunc(list, func(a, b *nodev1.BusyEntity) int {
 		return cmp.Or(cmp.Compare(b.GetBusy(), a.GetBusy()), cmp.Compare(b.GetWaitSeconds(), a.GetWaitSeconds()), cmp.Compare(b.GetHandled(), a.GetHandled()))
 	})

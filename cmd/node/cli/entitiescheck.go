@@ -11,7 +11,7 @@ import (
 	"writ/actors/apps/schema"
 	"writ/base/model"
 	"writ/internal/services/readers"
-	"writ/internal/tools/adminclient"
+	"writ/internal/tools/adminclient/appchange"
 	"writ/internal/tools/deploycheck"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -29,8 +29,8 @@ type entitiesCheckCommand struct {
 const checkingStored = "checking the stored data"
 
 // Run implements the subcommand.
-func (c *entitiesCheckCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster, kinds definers) error {
-	version, err := c.version(ctx, std, cluster, kinds)
+func (c *entitiesCheckCommand) Run(ctx context.Context, std streams, kinds definers) error {
+	version, err := c.version(ctx, std, kinds)
 	if err != nil {
 		return err
 	}
@@ -38,7 +38,7 @@ func (c *entitiesCheckCommand) Run(ctx context.Context, std streams, cluster *ad
 		return usage(`kind %q is not known: see "writ entities types"`, c.Kind)
 	}
 	end := showWait(std.err, checkingStored)
-	found, unchecked, err := deploycheck.CheckValues(ctx, cluster, version.GetDescriptors(), []string{c.Kind})
+	found, unchecked, err := deploycheck.CheckValues(ctx, c.cluster, version.GetDescriptors(), []string{c.Kind})
 	end()
 	if err != nil {
 		return err
@@ -52,7 +52,7 @@ func (c *entitiesCheckCommand) Run(ctx context.Context, std streams, cluster *ad
 }
 
 // version returns the version of the program whose types apply.
-func (c *entitiesCheckCommand) version(ctx context.Context, std streams, cluster *adminclient.Cluster, kinds definers) (*nodev1.ProgramHistory, error) {
+func (c *entitiesCheckCommand) version(ctx context.Context, std streams, kinds definers) (*nodev1.ProgramHistory, error) {
 	if len(c.Command) > 0 {
 		line, err := manifestOf(ctx, std, c.Command)
 		if err != nil {
@@ -64,7 +64,7 @@ func (c *entitiesCheckCommand) version(ctx context.Context, std streams, cluster
 		}
 		return versionOfApp(&apps.Version{App: app, Definitions: app.Kinds(nil)})
 	}
-	res, err := appsAdmin(cluster).GetSchemaHistory(ctx, &nodev1.GetSchemaHistoryRequest{Current: true})
+	res, err := deploycheck.Admin(c.cluster).GetSchemaHistory(ctx, &nodev1.GetSchemaHistoryRequest{Current: true})
 	history := schema.Load(res.GetHistory())
 	if registry, err := readers.All().NewRegistry(kinds.reading(history)...); err == nil && registry.Kind(c.Kind) != nil {
 		return schema.Version(registry, schema.Compiled)
@@ -74,7 +74,7 @@ func (c *entitiesCheckCommand) version(ctx context.Context, std streams, cluster
 		return res.GetHistory().GetPrograms()[program], err
 	}
 	// Use the manifest, because the history lacks the types until the nodes use them.
-	app, err := findApp(ctx, cluster, program)
+	app, err := appchange.Find(ctx, c.cluster, program)
 	if err != nil {
 		return nil, err
 	}

@@ -34,7 +34,7 @@ type entitiesCommandsCommand struct {
 
 // Run implements the subcommand. It prints each page of results as it arrives, because a search can take
 // long.
-func (c *entitiesCommandsCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) (err error) {
+func (c *entitiesCommandsCommand) Run(ctx context.Context, std streams) (err error) {
 	req, now := &nodev1.FindCommandsRequest{Tenant: c.Tenant, Kind: c.Kind, Prefix: c.Prefix, Key: []byte(c.Key), Outcome: c.Outcome, PageToken: c.PageToken}, time.Now()
 	if req.Since, err = adminclient.ParseMoment(c.Since, now); err != nil {
 		return usage("--since: %v", err)
@@ -42,7 +42,7 @@ func (c *entitiesCommandsCommand) Run(ctx context.Context, std streams, cluster 
 	if req.Until, err = adminclient.ParseMoment(c.Until, now); err != nil {
 		return usage("--until: %v", err)
 	}
-	service, printed, warned := nodev1.NewTenantServiceClient(cluster.Conn(adminclient.HasShards)), uint32(0), map[string]bool{}
+	service, printed, warned := nodev1.NewTenantServiceClient(c.cluster.Conn(adminclient.HasShards)), uint32(0), map[string]bool{}
 	for more := true; more; more = req.GetPageToken() != "" && (c.Limit == 0 || printed < c.Limit) {
 		req.PageSize = cmp.Or(c.Limit, printed+1000) - printed
 		var res *nodev1.FindCommandsResponse

@@ -1,10 +1,7 @@
 package cli
 
 import (
-	"cmp"
 	"context"
-	"crypto/rand"
-	"errors"
 	"fmt"
 	"strings"
 
@@ -13,59 +10,41 @@ import (
 
 // jobFlags are the flags of the subcommands that start a batch job.
 type jobFlags struct {
-	tenantTarget    `embed:""`
-	emptyTenantFlag `embed:""`
+	wholeTenant `embed:""`
 
-	Kind        string  `required:"" help:"Kind of the entities, e.g. account."`
-	AllTenants  bool    `help:"Cover the entities of every tenant. The job itself belongs to --tenant."`
-	Prefix      *string `help:"Only entities whose ID starts with this prefix."`
-	Index       *string `and:"index" help:"With --value: only entities that have that value in this index."`
-	Value       *string `and:"index" help:"The value in --index."`
-	Name        *string `help:"Name of the job. Repeating the command with the same name follows the existing job instead of starting another. Required to send commands. A rewrite or a dry run gets a random one."`
-	Rate        uint32  `help:"Maximum number of entities per second. Retries count too. Default: the job yields to clients while the cluster is busy, and has no limit otherwise."`
+	Kind        string `required:"" help:"Kind of the entities, e.g. account."`
+	AllTenants  bool   `help:"Cover the entities of every tenant. The job itself belongs to --tenant."`
+	Prefix      string `nonempty:"" help:"Only entities whose ID starts with this prefix."`
+	Index       string `and:"index" nonempty:"" help:"With --value: only entities that have that value in this index."`
+	Value       string `and:"index" nonempty:"" help:"The value in --index."`
+	Name        string `nonempty:"" help:"Name of the job. Repeating the command with the same name follows the existing job instead of starting another. Required to send commands. A rewrite or a dry run gets a random one."`
+	Rate        uint32 `help:"Maximum number of entities per second. Retries count too. Default: the job yields to clients while the cluster is busy, and has no limit otherwise."`
 	changeFlags `embed:"" set:"dryRun=Run the handlers or conversions and report their outcomes, but store nothing."`
 	Detach      bool `help:"Return at once instead of following the job."`
-}
-
-// Validate refuses empty values, so that an unset shell variable does not select all entities.
-func (f *jobFlags) Validate() error {
-	for _, value := range []*string{f.Prefix, f.Index, f.Value, f.Name} {
-		if value != nil && *value == "" {
-			return errors.New("--prefix, --index, --value and --name cannot be empty: give a value, or leave the flag out")
-		}
-	}
-	return nil
 }
 
 // start fills in spec from the flags and starts the job. Unless --detach is given, it then shows the job's
 // progress and result.
 func (f *jobFlags) start(ctx context.Context, std streams, spec *nodev1.JobSpec) (any, error) {
-	cluster := f.cluster
-	text := func(flag *string) string {
-		if flag == nil {
-			return ""
-		}
-		return *flag
-	}
 	if !f.AllTenants {
-		if err := f.checkTenant(ctx, cluster, f.Kind); err != nil {
+		if err := f.checkTenant(ctx, f.Kind); err != nil {
 			return nil, err
 		}
 	}
-	spec.Tenant, spec.AllTenants, spec.Kind, spec.DryRun = cluster.Tenant, f.AllTenants, f.Kind, f.DryRun
-	spec.Prefix, spec.Index, spec.Value = text(f.Prefix), text(f.Index), text(f.Value)
-	spec.Name = cmp.Or(text(f.Name), "job-"+strings.ToLower(rand.Text()[:10]))
+	spec.Tenant, spec.AllTenants, spec.Kind, spec.Name = f.cluster.Tenant, f.AllTenants, f.Kind, f.Name
+	spec.Prefix, spec.Index, spec.Value = f.Prefix, f.Index, f.Value
+	jobs := f.cluster.Jobs()
+	plan := jobs.PlanStart(spec, f.Rate)
 	fmt.Fprintf(std.err, "starting job %s\n", shellWord(spec.GetName()))
-	jobs := cluster.Jobs()
-	job, err := jobs.Start(ctx, &nodev1.StartJobRequest{Spec: spec, Rate: f.Rate, GeneratedName: text(f.Name) == ""})
+	job, err := plan.Run(ctx, f.preview)
 	if err != nil {
 		return nil, err
 	}
 	if job.GetTotal() == 0 && !f.AllTenants {
-		f.noteAssumedTenant(ctx, cluster.Tenant)
+		f.noteAssumedTenant(ctx, f.cluster.Tenant)
 	}
 	if f.Detach {
-		return printJob(std, job)
+		return printJob(std, job), nil
 	}
 	return followJob(ctx, std, jobs, job)
 }
@@ -78,19 +57,15 @@ type entitiesSendCommand struct {
 	Data    string `default:"{}" placeholder:"{...}" help:"The command's fields as JSON."`
 }
 
-func (c *entitiesSendCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
-	if c.Name == nil && !c.DryRun {
+func (c *entitiesSendCommand) change(ctx context.Context, std streams) (any, error) {
+	if c.Name == "" && !c.preview {
 		return nil, usage("--name is missing: name the job after its purpose, such as bonus-may, so that repeating this command does not send everything again")
 	}
 	if strings.TrimSpace(c.Data) == "" {
 		return nil, usage("--data is empty: give the command's fields, or '{}' for none")
 	}
-	cl, err := c.cluster.Client()
-	if err != nil {
-		return nil, err
-	}
-	one := submitCommand{Kind: c.Kind, ID: "any", Key: "any", Command: c.Command, Data: &c.Data, JSON: jsonFlag{body: c.Data}}
-	command, err := one.resolve(ctx, std, cl, c.cluster.Schemas(ctx).Of(c.Kind))
+	one := submitCommand{tenantTarget: c.tenantTarget, Kind: c.Kind, ID: "any", Key: "any", Command: c.Command, Data: &c.Data, JSON: jsonFlag{body: c.Data}}
+	command, err := one.resolve(ctx, std, c.schemas.Of(c.Kind))
 	if err != nil {
 		return nil, err
 	}
@@ -103,6 +78,6 @@ type entitiesRewriteCommand struct {
 	jobFlags `embed:""`
 }
 
-func (c *entitiesRewriteCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+func (c *entitiesRewriteCommand) change(ctx context.Context, std streams) (any, error) {
 	return c.start(ctx, std, &nodev1.JobSpec{Rewrite: true})
 }

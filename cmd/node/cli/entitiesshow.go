@@ -15,7 +15,6 @@ import (
 	"writ/actors/apps/stored"
 	"writ/actors/client"
 	"writ/base/model"
-	"writ/internal/tools/adminclient"
 )
 
 type entitiesShowCommand struct {
@@ -23,7 +22,7 @@ type entitiesShowCommand struct {
 	entityFlags  `embed:""`
 
 	Table   string        `placeholder:"NAME" help:"Show the entries of this table in the place of the history. The token needs the permission view."`
-	From    string        `placeholder:"KEY" help:"With --table: the first key to show."`
+	From    string        `placeholder:"KEY" requires:"table" help:"With --table: the first key to show."`
 	Limit   uint32        `default:"20" help:"Maximum length of each list, up to 1000."`
 	Stale   bool          `help:"Read from any replica instead of the leader. The result may be out of date."`
 	Timeout time.Duration `help:"How long to retry. Default: 60s, or 5s if no node is reachable."`
@@ -31,19 +30,16 @@ type entitiesShowCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *entitiesShowCommand) Run(ctx context.Context, std streams, cl *client.Client, schemas *adminclient.Schemas) error {
-	types := schemas.Of(c.Kind)
-	if c.From != "" && c.Table == "" {
-		return usage("--from requires --table")
-	}
+func (c *entitiesShowCommand) Run(ctx context.Context, std streams) error {
+	types := c.schemas.Of(c.Kind)
 	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	res, err := cl.Show(ctx, c.Kind, c.ID, client.ShowOptions{Limit: c.Limit, Stale: c.Stale, Table: c.Table, From: string(stored.ParseKey(c.From))})
+	res, err := c.client.Show(ctx, c.Kind, c.ID, client.ShowOptions{Limit: c.Limit, Stale: c.Stale, Table: c.Table, From: string(stored.ParseKey(c.From))})
 	if err != nil {
 		return err
 	}
 	h := stored.CommandHistoryOf(res, nil)
-	c.doubtTenant(ctx, std, cl, c.Kind, h.Version == 0 || c.Table != "" && len(res.GetEntries()) == 0)
+	c.doubtTenant(ctx, std, c.Kind, h.Version == 0 || c.Table != "" && len(res.GetEntries()) == 0)
 	if state := res.GetEntity().GetState(); state != nil {
 		h.State = types.JSON(state)
 	}

@@ -13,33 +13,30 @@ import (
 // they caused.
 type explainCommand struct {
 	target  `embed:""`
-	Tenant  filterText `placeholder:"TENANT" help:"Tenant of the entity. Default: the token's own."`
-	Entity  string     `placeholder:"KIND/ID" help:"The entity to explain; with --key, the entity that the key was used on."`
-	Key     string     `help:"Idempotency key to explain."`
-	Command string     `placeholder:"TYPE" help:"Full message name of the key's command. Default: try all commands of the kind."`
-	Event   string     `placeholder:"KIND/ID#N" help:"Event to explain, as its source entity and sequence number. KIND/ID#EPOCH.N, as printed in listings, also works."`
+	Tenant  string `placeholder:"TENANT" nonempty:"" help:"Tenant of the entity. Default: the token's own."`
+	Entity  string `placeholder:"KIND/ID" help:"The entity to explain; with --key, the entity that the key was used on."`
+	Key     string `help:"Idempotency key to explain."`
+	Command string `placeholder:"TYPE" help:"Full message name of the key's command. Default: try all commands of the kind."`
+	Event   string `placeholder:"KIND/ID#N" help:"Event to explain, as its source entity and sequence number. KIND/ID#EPOCH.N, as printed in listings, also works."`
 }
 
 // Run implements the subcommand.
-func (c *explainCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+func (c *explainCommand) Run(ctx context.Context, std streams) error {
 	asked, err := c.subject()
 	if err != nil {
 		return err
 	}
-	if asked.Source.Tenant, err = c.cluster.TenantOr(ctx, string(c.Tenant)); err != nil {
+	if asked.Source.Tenant, err = c.cluster.TenantOr(ctx, c.Tenant); err != nil {
 		return err
 	}
-	found, err := explain.Gather(ctx, admin, explain.Question{About: asked, Key: c.Key, Command: c.Command})
+	found, err := explain.Gather(ctx, c.admin, explain.Question{About: asked, Key: c.Key, Command: c.Command})
 	if err != nil {
 		return err
 	}
-	monitor := nodev1.NewMonitorServiceClient(c.cluster.Conn(adminclient.HasShards))
-	found.AddFailures(ctx, func(ctx context.Context, req *nodev1.FailuresRequest) (*nodev1.FailuresResponse, error) {
-		return monitor.Failures(ctx, req)
-	})
+	found.AddFailures(ctx, nodev1.NewMonitorServiceClient(c.cluster.Conn(adminclient.HasShards)))
 	found.Print(std.out)
 	if found.Empty {
-		c.noteAssumedTenant(ctx, string(c.Tenant))
+		c.noteAssumedTenant(ctx, c.Tenant)
 	}
 	return nil
 }
@@ -66,6 +63,6 @@ func (c *explainCommand) subject() (asked *recordv1.EventId, err error) {
 	case c.Entity == "":
 		return nil, usage("say what to explain: --entity KIND/ID, --entity KIND/ID --key KEY, or --event KIND/ID#N")
 	}
-	asked.Source, err = parseRef(what, string(c.Tenant), name)
+	asked.Source, err = parseRef(what, c.Tenant, name)
 	return asked, err
 }

@@ -51,8 +51,8 @@ func testExplainWhatIsConfirmed(t *testing.T) {
 		t.Helper()
 		c.Tenant = "default"
 		var out strings.Builder
-		c.cluster = clusterAt(t)
-		noError(t, c.Run(ctx, streams{out: &out}, admin))
+		c.cluster, c.admin = clusterAt(t), admin
+		noError(t, c.Run(ctx, streams{out: &out}))
 		return out.String()
 	}
 	tick := time.NewTicker(20 * time.Millisecond)

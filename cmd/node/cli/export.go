@@ -26,8 +26,7 @@ import (
 
 // exportCommand writes states, tables and journals as JSON lines.
 type exportCommand struct {
-	tenantTarget    `embed:""`
-	emptyTenantFlag `embed:""`
+	wholeTenant `embed:""`
 
 	Kind     []string      `help:"Export only these kinds. Default: all kinds."`
 	States   bool          `help:"Export states. Without --states, --tables and --journals, all three are exported."`
@@ -35,21 +34,14 @@ type exportCommand struct {
 	Journals bool          `help:"Export the entries of journals."`
 	Timeout  time.Duration `default:"60s" help:"How long to retry each request to the cluster."`
 
-	From    *string `placeholder:"PLACE" help:"Read a backup instead of the cluster: a directory, or s3://BUCKET/PREFIX. Without --tenant, all tenants are exported."`
-	Backup  *string `xor:"point" placeholder:"ID" help:"With --from: ID of a backup, from \"writ backup list\". Default: the latest state, including the archived log."`
-	At      *string `xor:"point" placeholder:"TIME" help:"With --from: use the latest restore point that contains nothing after this time, e.g. 2026-03-01T14:30:00Z."`
-	KeyFile string  `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"With --from: file with the secret key, if the backup is encrypted."`
-	Scratch string  `placeholder:"DIR" help:"With --from: directory in which the shards are temporarily unpacked, unencrypted. Default: the system's temporary directory."`
+	From         string `placeholder:"PLACE" nonempty:"" help:"Read a backup instead of the cluster: a directory, or s3://BUCKET/PREFIX. Without --tenant, all tenants are exported."`
+	backupReader `embed:""`
 }
 
-// Validate returns an error for a flag that has an empty value or would be ignored, so that the wrong data is
-// not exported by mistake. It also checks that --timeout is positive.
+// Validate returns an error for a flag that has an empty value, so that the wrong data is not exported by
+// mistake. It also checks that --timeout is positive.
 func (c *exportCommand) Validate() error {
 	switch {
-	case c.From == nil && (c.Backup != nil || c.At != nil || c.Scratch != ""):
-		return errors.New("--backup, --at and --scratch are for an export from a backup: add --from")
-	case c.From != nil && *c.From == "":
-		return errors.New("--from is empty: give the location of the backups, or leave it out to read the cluster")
 	case slices.Contains(c.Kind, ""):
 		return errors.New("--kind is empty: name a kind, or leave it out for all kinds")
 	case c.Timeout <= 0:
@@ -59,17 +51,17 @@ func (c *exportCommand) Validate() error {
 }
 
 // Run implements the subcommand.
-func (c *exportCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster, kinds definers) (err error) {
+func (c *exportCommand) Run(ctx context.Context, std streams, kinds definers) (err error) {
 	all := !c.States && !c.Tables && !c.Journals
 	sel := export.Selection{
-		Tenant: cluster.Tenant, Kinds: c.Kind, States: all || c.States, Tables: all || c.Tables, Journals: all || c.Journals,
+		Tenant: c.cluster.Tenant, Kinds: c.Kind, States: all || c.States, Tables: all || c.Tables, Journals: all || c.Journals,
 	}
 	w := export.NewWriter(std.out)
 	progress := newTracker(std.err)
 	w.Progress = func(done, total int) { progress.set("exporting entities", float64(done), total) }
 	var gaps []string
-	if c.From == nil {
-		gaps, err = c.fromCluster(ctx, std, cluster, sel, w)
+	if c.From == "" {
+		gaps, err = c.fromCluster(ctx, std, sel, w)
 	} else {
 		err = c.fromBackup(ctx, std, kinds, sel, w)
 	}
@@ -94,8 +86,8 @@ func (c *exportCommand) Run(ctx context.Context, std streams, cluster *adminclie
 	}
 	fmt.Fprintf(std.err, "exported %s, %s and %s\n", count(int(w.States), "state"),
 		textutil.Plural(w.TableEntries, "table entry", "table entries"), textutil.Plural(w.JournalEntries, "journal entry", "journal entries"))
-	if c.From == nil && w.States+w.TableEntries+w.JournalEntries == 0 {
-		c.noteAssumedTenant(ctx, cluster.Tenant)
+	if c.From == "" && w.States+w.TableEntries+w.JournalEntries == 0 {
+		c.noteAssumedTenant(ctx, c.cluster.Tenant)
 	}
 	if len(gaps) > 0 {
 		return fmt.Errorf("the export is incomplete: %s. To leave kinds out on purpose, name the others with --kind", strings.Join(gaps, "; "))
@@ -104,24 +96,20 @@ func (c *exportCommand) Run(ctx context.Context, std streams, cluster *adminclie
 }
 
 // fromCluster exports what the cluster serves, and describes the selected kinds that may be missing.
-func (c *exportCommand) fromCluster(ctx context.Context, std streams, cluster *adminclient.Cluster, sel export.Selection, w *export.Writer) (gaps []string, _ error) {
-	kinds, schemas, confirmed, err := currentKinds(ctx, std.err, cluster)
+func (c *exportCommand) fromCluster(ctx context.Context, std streams, sel export.Selection, w *export.Writer) (gaps []string, _ error) {
+	kinds, schemas, confirmed, err := currentKinds(ctx, std.err, c.cluster)
 	if err != nil {
 		return nil, err
 	}
 	if !confirmed && len(sel.Kinds) == 0 {
 		gaps = append(gaps, "kinds may be missing")
 	}
-	if sel.Tenant, err = cluster.TenantOr(ctx, sel.Tenant); err != nil {
+	if sel.Tenant, err = c.cluster.TenantOr(ctx, sel.Tenant); err != nil {
 		return nil, err
 	}
-	cl, err := cluster.Client()
-	if err != nil {
-		return nil, err
-	}
-	cluster.Answered()
+	c.cluster.Answered()
 	countStored := func(ctx context.Context, kind string) (*nodev1.KindStorage, error) {
-		res, err := nodev1.NewTenantServiceClient(cluster.Conn(adminclient.HasShards)).CountStored(ctx, &nodev1.CountStoredRequest{Kind: kind})
+		res, err := nodev1.NewTenantServiceClient(c.cluster.Conn(adminclient.HasShards)).CountStored(ctx, &nodev1.CountStoredRequest{Kind: kind})
 		return res.GetKinds()[kind], err
 	}
 	for _, kind := range removedKinds(std.err, schemas.History(), sel) {
@@ -131,11 +119,11 @@ func (c *exportCommand) fromCluster(ctx context.Context, std streams, cluster *a
 			gaps = append(gaps, fmt.Sprintf("kind %s was removed, so only an export of a backup with --from has what it still stores", oneLine(kind)))
 		}
 	}
-	if err := c.checkTenant(ctx, cluster, slices.Sorted(maps.Keys(kinds))...); err != nil && len(gaps) == 0 {
+	if err := c.checkTenant(ctx, slices.Sorted(maps.Keys(kinds))...); err != nil && len(gaps) == 0 {
 		return nil, err
 	}
 	w.Types = func(kind string) stored.Types { return schemas.Of(kind).Stored() }
-	return gaps, export.FromCluster(ctx, export.Cluster{Client: cl, Schemas: kinds, CountStored: countStored, Timeout: c.Timeout}, sel, w)
+	return gaps, export.FromCluster(ctx, export.Cluster{Client: c.client, Schemas: kinds, CountStored: countStored, Timeout: c.Timeout}, sel, w)
 }
 
 // currentKinds returns the cluster's kinds and their types, from a node that knows all deploys. Without such a node it
@@ -181,7 +169,7 @@ func removedKinds(warnings io.Writer, h *schema.History, sel export.Selection) (
 
 // fromBackup exports a backup with its own schemas. This binary's stand in for those that it lacks.
 func (c *exportCommand) fromBackup(ctx context.Context, std streams, kinds definers, sel export.Selection, w *export.Writer) error {
-	return unpackBackup(ctx, std, &backupPoint{backupPlace{*c.From}, c.KeyFile, c.Backup, c.At}, c.Scratch, func(ctx context.Context, cut *backup.Cut, files []string) error {
+	return c.readBackup(ctx, std, c.From, func(ctx context.Context, cut *backup.Cut, files []string) error {
 		history, err := apps.History(cut.Meta)
 		if err != nil {
 			return err

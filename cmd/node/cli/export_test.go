@@ -103,7 +103,7 @@ func testExportOfAClusterAndOfItsBackup(t *testing.T) {
 	call(t, "export", "--from", archive, "--kind", "til").says(t, 1, `no entities of kind "til"; it has: till, total`)
 	call(t, "export", "--from", archive, "--tenant", "acme").says(t, 1, `no entities of tenant "acme"`)
 	call(t, "export", "--kind", "til", "--addr", c.Addresses("n1").GRPC).says(t, 1, `no kind "til"`)
-	call(t, "export", "--at", "2026-03-01T14:30:00Z").says(t, 2, "add --from")
+	call(t, "export", "--at", "2026-03-01T14:30:00Z").says(t, 2, "--at requires --from")
 }
 
 // An entity with one small table costs one call.

@@ -29,8 +29,7 @@ type jobsCommand struct {
 }
 
 type jobsListCommand struct {
-	target      `embed:""`
-	reportFlags `embed:""`
+	statusFlags `embed:""`
 }
 
 func (c *jobsListCommand) report(ctx context.Context, std streams) (any, error) {
@@ -64,7 +63,7 @@ func (c *jobsShowCommand) report(ctx context.Context, std streams) (any, error) 
 	if c.Follow {
 		return followJob(ctx, std, client, job)
 	}
-	return printJob(std, job)
+	return printJob(std, job), nil
 }
 
 type jobsFailuresCommand struct {
@@ -74,14 +73,14 @@ type jobsFailuresCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *jobsFailuresCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	client := cluster.Jobs()
-	job, err := client.Get(ctx, cluster.Tenant, c.Name)
+func (c *jobsFailuresCommand) Run(ctx context.Context, std streams) error {
+	client := c.cluster.Jobs()
+	job, err := client.Get(ctx, c.cluster.Tenant, c.Name)
 	if err != nil {
 		return err
 	}
 	table, listed := newListing(std.out, c.JSON, problemColumns(job)...), uint64(0)
-	err = client.Failures(ctx, cluster.Tenant, c.Name, func(p *nodev1.JobProblem) error {
+	err = client.Failures(ctx, c.cluster.Tenant, c.Name, func(p *nodev1.JobProblem) error {
 		listed++
 		if c.JSON {
 			line, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(p)
@@ -126,32 +125,32 @@ func (c *jobChange) permit(id auth.Identity) error {
 	return id.AllowJob(c.previewed)
 }
 
-func (c *jobChange) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+func (c *jobChange) change(ctx context.Context, std streams) (any, error) {
 	return c.apply(ctx, std, nil, false)
 }
 
-func (c *jobsResumeCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+func (c *jobsResumeCommand) change(ctx context.Context, std streams) (any, error) {
 	return c.apply(ctx, std, c.Rate, false)
 }
 
-func (c *jobsRetryCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+func (c *jobsRetryCommand) change(ctx context.Context, std streams) (any, error) {
 	return c.apply(ctx, std, c.Rate, !c.Detach)
 }
 
 func (c *jobChange) apply(ctx context.Context, std streams, rate *uint32, follow bool) (any, error) {
 	client := c.cluster.Jobs()
 	action := nodev1.ChangeJobRequest_Action(nodev1.ChangeJobRequest_Action_value[strings.ToUpper(c.action)])
-	job, err := client.PlanChange(&nodev1.ChangeJobRequest{Tenant: c.cluster.Tenant, Name: c.Name, Action: action, Rate: rate}).Run(ctx, c.DryRun)
+	job, err := client.PlanChange(&nodev1.ChangeJobRequest{Tenant: c.cluster.Tenant, Name: c.Name, Action: action, Rate: rate}).Run(ctx, c.preview)
 	switch {
 	case err != nil:
 		return nil, err
-	case c.DryRun:
+	case c.preview:
 		c.previewed = job.GetSpec()
 		fmt.Fprintf(std.out, "would %s this job:\n", c.action)
 	case follow:
 		return followJob(ctx, std, client, job)
 	}
-	return printJob(std, job)
+	return printJob(std, job), nil
 }
 
 func jobState(job *nodev1.Job) string { return strings.ToLower(job.GetState().String()) }
@@ -195,8 +194,7 @@ func followJob(ctx context.Context, std streams, client adminclient.Jobs, job *n
 	if err != nil {
 		return nil, err
 	}
-	result, err := printJob(std, job)
-	return result, cmp.Or(err, errOfJob(job))
+	return printJob(std, job), errOfJob(job)
 }
 
 func errOfJob(job *nodev1.Job) error {
@@ -228,7 +226,7 @@ func printable(job *nodev1.Job) *nodev1.Job {
 }
 
 // printJob prints a job as text, and returns its JSON.
-func printJob(std streams, job *nodev1.Job) (any, error) {
+func printJob(std streams, job *nodev1.Job) *nodev1.Job {
 	spec, n, table := job.GetSpec(), job.GetCounts(), newTable(std.out)
 	line := func(label, format string, args ...any) { table.row(label, fmt.Sprintf(format, args...)) }
 	line("job", "%s of tenant %s, started by %s at %s", spec.GetName(), spec.GetTenant(), job.GetStartedBy(), job.GetStartedAt().AsTime().Format(time.RFC3339))
@@ -255,8 +253,9 @@ func printJob(std streams, job *nodev1.Job) (any, error) {
 	if job.GetWaitingFor() != "" {
 		line("waiting for", "%s", job.GetWaitingFor())
 	}
-	if err := table.Flush(); err != nil || len(job.GetProblems()) == 0 {
-		return printable(job), err
+	table.end()
+	if len(job.GetProblems()) == 0 {
+		return printable(job)
 	}
 	fmt.Fprintln(table, "\n"+strings.Join(problemColumns(job), "\t"))
 	for _, p := range job.GetProblems() {
@@ -265,7 +264,8 @@ func printJob(std streams, job *nodev1.Job) (any, error) {
 	if more := n.GetRejected() + n.GetFailed() + n.GetUnknown() - uint64(len(job.GetProblems())); more > 0 {
 		fmt.Fprintf(table, "and %d more; \"writ jobs failures\" lists all that are failed or unknown\n", more)
 	}
-	return printable(job), table.Flush()
+	table.end()
+	return printable(job)
 }
 
 func problemColumns(job *nodev1.Job) []string {

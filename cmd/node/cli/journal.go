@@ -33,7 +33,7 @@ type journalReadCommand struct {
 }
 
 // Run implements the subcommand. It prints page by page: a journal may be larger than memory.
-func (c *journalReadCommand) Run(ctx context.Context, std streams, cl *client.Client, schemas *adminclient.Schemas) error {
+func (c *journalReadCommand) Run(ctx context.Context, std streams) error {
 	journal := entity.NewJournal[proto.Message](anyKind(c.Kind), c.Journal)
 	opts, printed := client.JournalOptions{Cursor: c.Cursor, From: c.From, PageSize: 5000}, uint64(0)
 	for more := true; more; {
@@ -41,7 +41,7 @@ func (c *journalReadCommand) Run(ctx context.Context, std streams, cl *client.Cl
 			opts.PageSize = uint32(min(uint64(opts.PageSize), c.Limit-printed))
 		}
 		one, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
-		page, err := client.ReadJournalPage(one, cl, journal, c.ID, opts)
+		page, err := client.ReadJournalPage(one, c.client, journal, c.ID, opts)
 		cancel()
 		c.cluster.Answered()
 		if err != nil {
@@ -50,13 +50,13 @@ func (c *journalReadCommand) Run(ctx context.Context, std streams, cl *client.Cl
 		if opts.Cursor == "" && opts.From == 0 && page.First > 1 {
 			fmt.Fprintf(std.err, "retention has removed entries 1 to %d\n", page.First-1)
 		}
-		if err := c.print(std.out, schemas.Of(c.Kind), page.Entries); err != nil {
+		if err := c.print(std.out, c.schemas.Of(c.Kind), page.Entries); err != nil {
 			return err
 		}
 		printed += uint64(len(page.Entries))
 		opts.Cursor, opts.From, more = page.Cursor, 0, page.More() && printed != c.Limit
 	}
-	c.doubtTenant(ctx, std, cl, c.Kind, printed == 0)
+	c.doubtTenant(ctx, std, c.Kind, printed == 0)
 	fmt.Fprintf(std.err, "%d read; continue with --cursor %s\n", printed, opts.Cursor)
 	return nil
 }

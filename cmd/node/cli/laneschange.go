@@ -13,7 +13,6 @@ import (
 // laneAction holds the flags of the subcommands that change lanes. Without --yes, these subcommands only list
 // the lanes that they would change.
 type laneAction struct {
-	target      `embed:""`
 	laneFilter  `embed:""`
 	All         bool `help:"Change all lanes. Required if no filter is given."`
 	Yes         bool `help:"Apply the change. Without this flag, the matching lanes are only listed."`
@@ -31,32 +30,32 @@ type lanesPauseCommand struct {
 }
 
 // change implements "writ lanes replay" and "writ lanes resume".
-func (c *laneAction) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
+func (c *laneAction) change(ctx context.Context, std streams) (any, error) {
 	if c.action == "replay" {
-		return c.apply(ctx, std, admin, "replay", "parked", adminclient.Change{Action: nodev1.ChangeLaneRequest_REPLAY})
+		return c.apply(ctx, std, "replay", "parked", adminclient.Change{Action: nodev1.ChangeLaneRequest_REPLAY})
 	}
-	return c.apply(ctx, std, admin, "resume", "paused", adminclient.Change{Action: nodev1.ChangeLaneRequest_RESUME})
+	return c.apply(ctx, std, "resume", "paused", adminclient.Change{Action: nodev1.ChangeLaneRequest_RESUME})
 }
 
 // change lists the matching lanes, and skips the event that was first in each at that time. If a lane has advanced
 // since, no later event is skipped in its place.
-func (c *lanesSkipCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
-	return c.apply(ctx, std, admin, "skip the first event of", "parked or paused", adminclient.Change{Action: nodev1.ChangeLaneRequest_SKIP, GoOn: c.Replay})
+func (c *lanesSkipCommand) change(ctx context.Context, std streams) (any, error) {
+	return c.apply(ctx, std, "skip the first event of", "parked or paused", adminclient.Change{Action: nodev1.ChangeLaneRequest_SKIP, GoOn: c.Replay})
 }
 
-func (c *lanesPauseCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
-	return c.apply(ctx, std, admin, "pause", "active", adminclient.Change{Action: nodev1.ChangeLaneRequest_PAUSE, Because: c.Because})
+func (c *lanesPauseCommand) change(ctx context.Context, std streams) (any, error) {
+	return c.apply(ctx, std, "pause", "active", adminclient.Change{Action: nodev1.ChangeLaneRequest_PAUSE, Because: c.Because})
 }
 
 // destination pauses or resumes a whole destination, if the filter names one. It comes before the listing of the
 // lanes, so that it takes effect even if a shard is down.
-func (c *laneAction) destination(ctx context.Context, std streams, admin nodev1.AdminServiceClient, change adminclient.Change, filter *nodev1.LaneFilter) error {
-	plan, err := change.PlanDestination(ctx, admin, filter)
+func (c *laneAction) destination(ctx context.Context, std streams, change adminclient.Change, filter *nodev1.LaneFilter) error {
+	plan, err := change.PlanDestination(ctx, c.admin, filter)
 	if err != nil || len(plan.Items) == 0 {
 		return err
 	}
-	if !c.Yes {
-		fmt.Fprintf(std.err, "with --yes, this would also %s future lanes to %s\n", c.action, cmp.Or(oneLine(string(c.Destination)), "all destinations"))
+	if c.preview {
+		fmt.Fprintf(std.err, "with --yes, this would also %s future lanes to %s\n", c.action, cmp.Or(oneLine(c.Destination), "all destinations"))
 		return nil
 	}
 	plan.Apply(ctx)
@@ -70,25 +69,25 @@ const lanesShown = 20
 // apply applies an action to the lanes that match the filter flags and have a suitable status. If it fails
 // for one lane, it continues with the others. Without --yes, it only lists the lanes. The parameters "what"
 // and "from" are text for the output: the action, such as "resume", and the status, such as "paused".
-func (c *laneAction) apply(ctx context.Context, std streams, admin nodev1.AdminServiceClient, what, from string, change adminclient.Change) (any, error) {
+func (c *laneAction) apply(ctx context.Context, std streams, what, from string, change adminclient.Change) (any, error) {
 	if c.empty() && !c.All {
 		return nil, usage("say which lanes: --entity, --kind, --destination, --reason, --tenant, or --all")
 	}
-	filter, err := c.resolve(ctx, c.cluster)
+	filter, err := c.resolve(ctx)
 	if err == nil {
-		err = c.destination(ctx, std, admin, change, filter)
+		err = c.destination(ctx, std, change, filter)
 	}
 	if err != nil {
 		return nil, err
 	}
-	plan, err := change.Plan(ctx, admin, filter)
+	plan, err := change.Plan(ctx, c.admin, filter)
 	if err != nil {
 		return nil, err
 	}
 	lanes := plan.Items
 	if len(lanes) == 0 {
 		fmt.Fprintf(std.err, "no %s lane matches\n", from)
-		c.noteEntityTenant(ctx, string(c.Tenant), string(c.Entity))
+		c.noteEntityTenant(ctx, c.Tenant, c.Entity)
 		return nil, nil
 	}
 	var before int // lanes whose first event has already been skipped
@@ -100,7 +99,7 @@ func (c *laneAction) apply(ctx context.Context, std streams, admin nodev1.AdminS
 			events += l.Lane.Waiting()
 		}
 	}
-	if c.Yes {
+	if !c.preview {
 		plan.Apply(ctx)
 	}
 	passed, failure := plan.Results()
@@ -118,9 +117,7 @@ func (c *laneAction) apply(ctx context.Context, std streams, admin nodev1.AdminS
 	if more := len(result) - lanesShown; more > 0 {
 		fmt.Fprintf(table, "and %d more: see writ lanes list\n", more)
 	}
-	if err := table.Flush(); err != nil {
-		return nil, err
-	}
+	table.end()
 	if before > 0 {
 		fmt.Fprintf(std.err, "the first event of %s has already been skipped: replay parked lanes, resume paused ones\n", number(uint64(before), "lane", "lanes"))
 	}
@@ -131,7 +128,7 @@ func (c *laneAction) apply(ctx context.Context, std streams, admin nodev1.AdminS
 	case failed > 0:
 		return result, fmt.Errorf("%d of %s not changed", failed, count(len(lanes), "lane"))
 	case before == len(lanes): // nothing is left to do
-	case !c.Yes:
+	case c.preview:
 		fmt.Fprintf(std.err, "would %s %s with %s waiting; add --yes to do it\n", what, changed, count(events, "event"))
 	default:
 		fmt.Fprintf(std.err, "%s: %s done\n", what, changed)

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -99,6 +100,12 @@ func usage(format string, args ...any) error {
 	return &exitcode.UsageError{Err: fmt.Errorf(format, args...)}
 }
 
+// exactlyOne reports whether exactly one of several alternatives is given.
+func exactlyOne(given ...bool) bool {
+	first := slices.Index(given, true)
+	return first >= 0 && !slices.Contains(given[first+1:], true)
+}
+
 // errSilent makes the process exit with status 1 without a further message.
 var errSilent = errors.New("")
 
@@ -121,10 +128,15 @@ func (e embedder) main() {
 			fmt.Fprintln(os.Stdout)
 		}
 	}
+	os.Exit(conclude(os.Stderr, err))
+}
+
+// conclude prints the error of a subcommand, if any, and returns the exit status.
+func conclude(stderr io.Writer, err error) int {
 	if err != nil && !errors.Is(err, errSilent) {
-		fmt.Fprintln(&escaping{to: os.Stderr}, "writ:", err)
+		fmt.Fprintln(&escaping{to: stderr}, "writ:", err)
 	}
-	os.Exit(exitcode.Of(err))
+	return exitcode.Of(err)
 }
 
 // withoutName drops a leading "writ" or "node" from the arguments. Users often repeat the binary's name when
@@ -163,7 +175,7 @@ func (e embedder) run(ctx context.Context, args []string, std streams) error {
 	if err != nil {
 		return fmt.Errorf("command line: %w", err)
 	}
-	err = parse(parser, args)
+	err = parse(ctx, parser, args, std)
 	if err == nil || len(args) == 0 || !single(args[0]) {
 		return err
 	}
@@ -181,7 +193,7 @@ func (e embedder) run(ctx context.Context, args []string, std streams) error {
 var noDuration = regexp.MustCompile(`expected duration but got ("[^"]*"): time: .*?duration "[^"]*"`)
 
 // parse parses the arguments and runs the subcommand that they select.
-func parse(parser *kong.Kong, args []string) error {
+func parse(ctx context.Context, parser *kong.Kong, args []string, std streams) error {
 	tokens, err := readSettings(parser.Stderr)
 	if err != nil {
 		return err
@@ -198,7 +210,7 @@ func parse(parser *kong.Kong, args []string) error {
 		}
 		return usage("%s; see \"writ %s--help\"", text, actionOf(err))
 	}
-	if err := givenOnce(parsed); err != nil {
+	if err := cmp.Or(givenOnce(parsed), givenWithValues(parsed), givenTogether(parsed)); err != nil {
 		return err
 	}
 	if named, ok := reflect.TypeAssert[interface{ resolveEntity() error }](parsed.Selected().Target.Addr()); ok {
@@ -208,6 +220,11 @@ func parse(parser *kong.Kong, args []string) error {
 	}
 	if follower, ok := reflect.TypeAssert[tokenFollower](parsed.Selected().Target.Addr()); ok && tokens != nil {
 		follower.followToken(tokens)
+	}
+	if c, ok := reflect.TypeAssert[connector](parsed.Selected().Target.Addr()); ok {
+		if err := c.connect(ctx, std); err != nil {
+			return err
+		}
 	}
 	return adminclient.Readable(parsed.Run())
 }

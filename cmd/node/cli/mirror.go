@@ -46,17 +46,17 @@ func (c *mirrorCommand) Validate() error {
 }
 
 // Run implements the subcommand.
-func (c *mirrorCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+func (c *mirrorCommand) Run(ctx context.Context, std streams) error {
 	level := slog.LevelInfo
 	if c.Verbose {
 		level = slog.LevelDebug
 	}
 	display := &copyDisplay{out: std.err}
 	log := slog.New(c.newHandler(display, level))
-	quiet := cluster.Config
+	quiet := c.cluster.Config
 	quiet.Notices = nil // the mirror logs its own retries
 	quiet.KeepTenant = true
-	cluster = adminclient.NewCluster(quiet)
+	cluster := adminclient.NewCluster(quiet)
 	defer cluster.Close()
 	m := mirror.New(mirror.Config{
 		Cluster: cluster, URL: c.URL, Schema: c.Schema, Kinds: c.Kind, Once: c.Once, Timeout: c.Timeout, MaxLag: c.MaxLag, Logger: log,

@@ -64,8 +64,8 @@ func (c *newCommand) report(ctx context.Context, std streams) (any, error) {
 		}
 	}
 	if c.Lang != "go" {
-		_, err = fmt.Fprintf(std.out, "Wrote the project into \"%s\". Its README.md shows how to put writ on your path. In that directory, run:\n\n%s", project.Dir, firstSteps(c.Lang))
-		return project, err
+		fmt.Fprintf(std.out, "Wrote the project into \"%s\". Its README.md shows how to put writ on your path. In that directory, run:\n\n%s", project.Dir, firstSteps(c.Lang))
+		return project, nil
 	}
 	fmt.Fprintf(std.out, "Wrote %s into \"%s\". See its README.md. ", project.Module, project.Dir)
 	if len(project.Setup) > 0 {
@@ -75,8 +75,8 @@ func (c *newCommand) report(ctx context.Context, std streams) (any, error) {
 	if project.Tidy {
 		fmt.Fprintln(std.out, "  go mod tidy")
 	}
-	_, err = fmt.Fprintln(std.out, "  go test ./kinds ./worker\n  go run . dev -- go run ./worker")
-	return project, err
+	fmt.Fprintln(std.out, "  go test ./kinds ./worker\n  go run . dev -- go run ./worker")
+	return project, nil
 }
 
 func (c *newCommand) update(ctx context.Context, std streams) (any, error) {
@@ -95,8 +95,8 @@ func (c *newCommand) update(ctx context.Context, std streams) (any, error) {
 		rest = "Wrote " + strings.Join(update.Written, " and ") + "."
 	}
 	if update.Backup == "" {
-		_, err = fmt.Fprintf(std.out, "%q already has version %s of the library. %s\n", update.Dir, update.To, rest)
-		return update, err
+		fmt.Fprintf(std.out, "%q already has version %s of the library. %s\n", update.Dir, update.To, rest)
+		return update, nil
 	}
 	if len(update.Written) > 0 {
 		fmt.Fprintln(std.out, rest)
@@ -105,8 +105,8 @@ func (c *newCommand) update(ctx context.Context, std streams) (any, error) {
 	if update.Language == "go" {
 		test = `"go mod tidy" and ` + test
 	}
-	_, err = fmt.Fprintf(std.out, `%q now has version %s of the library. The old copy, with any changes of yours, is in %q.
+	fmt.Fprintf(std.out, `%q now has version %s of the library. The old copy, with any changes of yours, is in %q.
 Run %s, and commit the result. Workers keep the old library until you rebuild and restart them.
 `, update.Dir, update.To, update.Backup, test)
-	return update, err
+	return update, nil
 }

@@ -18,21 +18,20 @@ type outboxCommand struct {
 
 // outboxListCommand lists unacknowledged events.
 type outboxListCommand struct {
-	target     `embed:""`
 	laneFilter `embed:""`
 	Limit      uint32 `default:"1000" help:"Print at most this many events per shard."`
 	JSON       bool   `name:"json" help:"Print one JSON object per line."`
 }
 
 // Run implements the subcommand.
-func (c *outboxListCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
-	filter, err := c.resolve(ctx, c.cluster)
+func (c *outboxListCommand) Run(ctx context.Context, std streams) error {
+	filter, err := c.resolve(ctx)
 	if err != nil {
 		return err
 	}
 	found := false
-	err = adminclient.EachShard(ctx, admin, func(shard uint32) error {
-		rows, err := adminclient.Outbox(ctx, admin, &nodev1.ListOutboxRequest{Shard: shard, Filter: filter, Limit: c.Limit})
+	err = adminclient.EachShard(ctx, c.admin, func(shard uint32) error {
+		rows, err := adminclient.Outbox(ctx, c.admin, &nodev1.ListOutboxRequest{Shard: shard, Filter: filter, Limit: c.Limit})
 		for i := 0; i < len(rows) && err == nil; i++ {
 			if r := rows[i]; c.JSON {
 				err = printLine(std.out, r)
@@ -46,8 +45,8 @@ func (c *outboxListCommand) Run(ctx context.Context, std streams, admin nodev1.A
 	if err != nil || found {
 		return err
 	}
-	c.noteEntityTenant(ctx, string(c.Tenant), string(c.Entity))
-	if err := adminclient.CheckKinds(ctx, admin, filter.GetSourceKind(), filter.GetDestinationKind()); err != nil || c.JSON {
+	c.noteEntityTenant(ctx, c.Tenant, c.Entity)
+	if err := adminclient.CheckKinds(ctx, c.admin, filter.GetSourceKind(), filter.GetDestinationKind()); err != nil || c.JSON {
 		return err
 	}
 	text := "no events are waiting"

@@ -10,7 +10,6 @@ import (
 	"writ/actors/client"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/exitcode"
-	nodev1 "writ/proto/writ/node/v1"
 )
 
 // keyFlags name one idempotency key of one entity.
@@ -112,15 +111,15 @@ type outcomeCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *outcomeCommand) Run(ctx context.Context, std streams, cl *client.Client, schemas *adminclient.Schemas) error {
+func (c *outcomeCommand) Run(ctx context.Context, std streams) error {
 	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	res, err := c.ask(ctx, cl.Outcome)
+	res, err := c.ask(ctx, c.client.Outcome)
 	if err != nil {
 		return err
 	}
-	c.doubtTenant(ctx, std, cl, c.Kind, res.Outcome == nil && res.Rejected == nil)
-	return printResult(std, c.JSON, func(std streams) (any, error) { return printKey(std, schemas.Of(c.Kind), res) })
+	c.doubtTenant(ctx, std, c.Kind, res.Outcome == nil && res.Rejected == nil)
+	return printResult(std, c.JSON, func(std streams) (any, error) { return printKey(std, c.schemas.Of(c.Kind), res) })
 }
 
 // cancelCommand is the subcommand that cancels an idempotency key, so that no command with that key can be
@@ -132,24 +131,26 @@ type cancelCommand struct {
 	helpOfStatuses `embed:""`
 }
 
-func (c *cancelCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
-	cl, err := c.cluster.Client()
-	if err != nil {
-		return nil, err
+// plan plans to cancel the key. A dry run looks up its outcome.
+func (c *cancelCommand) plan() adminclient.Operation[*client.KeyOutcome] {
+	return func(ctx context.Context, dryRun bool) (*client.KeyOutcome, error) {
+		if dryRun {
+			return c.ask(ctx, c.client.Outcome)
+		}
+		return c.ask(ctx, c.client.Cancel)
 	}
-	types, call := c.cluster.Schemas(ctx).Of(c.Kind), cl.Cancel
-	if c.DryRun {
-		call = cl.Outcome
-	}
+}
+
+func (c *cancelCommand) change(ctx context.Context, std streams) (any, error) {
 	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	c.doubtNamedTenant(ctx, std, cl, c.Kind, true) // first, because a cancellation is stored in the entity
-	res, err := c.ask(ctx, call)
+	c.doubtNamedTenant(ctx, std, c.Kind, true) // first, because a cancellation is stored in the entity
+	res, err := c.plan().Run(ctx, c.preview)
 	if err != nil {
 		return nil, err
 	}
 	if res.Outcome == nil && res.Rejected == nil {
 		c.noteAssumedTenant(ctx, c.cluster.Tenant)
 	}
-	return printKey(std, types, res)
+	return printKey(std, c.schemas.Of(c.Kind), res)
 }

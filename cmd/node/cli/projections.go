@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -26,22 +25,18 @@ type projectionsStatusCommand struct {
 	reportFlags `embed:""`
 }
 
-func (c *projectionsStatusCommand) report(ctx context.Context, std streams) (any, error) {
-	cl, err := c.cluster.Client()
-	if err != nil {
-		return nil, err
-	}
+func (c *projectionsStatusCommand) report(ctx context.Context, std streams) (_ any, err error) {
 	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	kinds := []string{c.Kind}
 	if c.Kind == "" {
-		if kinds, err = cl.ReadModels(ctx); err != nil {
+		if kinds, err = c.client.ReadModels(ctx); err != nil {
 			return nil, err
 		}
 	}
 	all, healthy := []stored.Projection{}, true
 	for _, kind := range kinds {
-		p, err := cl.Projection(ctx, kind)
+		p, err := c.client.Projection(ctx, kind)
 		if err != nil {
 			return nil, err
 		}
@@ -51,23 +46,23 @@ func (c *projectionsStatusCommand) report(ctx context.Context, std streams) (any
 	if len(all) > 0 && !slices.ContainsFunc(all, func(p stored.Projection) bool { return p.Entities > 0 }) {
 		c.noteAssumedTenant(ctx, c.cluster.Tenant)
 	}
-	return map[string][]stored.Projection{"projections": all}, cmp.Or(printProjections(std.out, all), failUnless(healthy))
+	printProjections(std.out, all)
+	return map[string][]stored.Projection{"projections": all}, failUnless(healthy)
 }
 
-func printProjections(out io.Writer, all []stored.Projection) error {
+func printProjections(out io.Writer, all []stored.Projection) {
 	if len(all) == 0 {
-		_, err := fmt.Fprintln(out, "No kind is a read model.")
-		return err
+		fmt.Fprintln(out, "No kind is a read model.")
+		return
 	}
 	table := newTable(out, "KIND", "STATE", "SERVING", "NEWEST", "ENTITIES", "BEHIND", "MISSING ENTRIES")
 	for _, p := range all {
 		table.row(p.Kind, strings.ToLower(p.State), p.Serving, p.Revision, p.Entities, p.Behind, p.Missing)
 	}
-	err := table.Flush()
+	table.end()
 	for _, p := range all {
-		if p.Reason != "" && err == nil {
-			_, err = fmt.Fprintf(out, "%s: %s\n", p.Kind, oneLine(p.Reason))
+		if p.Reason != "" {
+			fmt.Fprintf(out, "%s: %s\n", p.Kind, oneLine(p.Reason))
 		}
 	}
-	return err
 }

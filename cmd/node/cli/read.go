@@ -23,7 +23,7 @@ type readCommand struct {
 	helpOfStatuses `embed:""`
 
 	Query   string        `placeholder:"TYPE" help:"Ask this query, e.g. GetInvoices, and print its answer in the place of the state."`
-	Data    string        `placeholder:"{...}" help:"The query's fields as JSON."`
+	Data    string        `placeholder:"{...}" requires:"query" help:"The query's fields as JSON."`
 	Stale   bool          `help:"Read from any replica instead of the leader. The result may be out of date."`
 	Timeout time.Duration `help:"How long to retry. Default: 60s, or 5s if no node is reachable."`
 	JSON    bool          `name:"json" help:"Print one JSON object: {\"state\",\"version\"}; with --stale also its age."`
@@ -38,19 +38,19 @@ type readResult struct {
 }
 
 // Run implements the subcommand.
-func (c *readCommand) Run(ctx context.Context, std streams, cl *client.Client, schemas *adminclient.Schemas) error {
-	types := schemas.Of(c.Kind)
+func (c *readCommand) Run(ctx context.Context, std streams) error {
+	types := c.schemas.Of(c.Kind)
 	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	query, err := c.query(ctx, cl, types)
+	query, err := c.query(ctx, types)
 	if err != nil {
 		return err
 	}
-	res, err := cl.Read(ctx, c.Kind, c.ID, client.ReadOptions{Query: query, Stale: c.Stale})
+	res, err := c.client.Read(ctx, c.Kind, c.ID, client.ReadOptions{Query: query, Stale: c.Stale})
 	if err != nil {
 		return err
 	}
-	c.doubtTenant(ctx, std, cl, c.Kind, res.Version == 0)
+	c.doubtTenant(ctx, std, c.Kind, res.Version == 0)
 	if c.JSON {
 		return printJSON(std.out, readResult{State: types.JSON(res.State), Version: res.Version, LogIndex: res.LogIndex, AgeMS: float64(res.Age.Microseconds()) / 1e3})
 	}
@@ -69,11 +69,8 @@ func (c *readCommand) Run(ctx context.Context, std streams, cl *client.Client, s
 }
 
 // query builds the query from --query and --data. It returns nil if there is none.
-func (c *readCommand) query(ctx context.Context, cl *client.Client, types *adminclient.Types) (proto.Message, error) {
+func (c *readCommand) query(ctx context.Context, types *adminclient.Types) (proto.Message, error) {
 	if c.Query == "" {
-		if c.Data != "" {
-			return nil, usage("--data requires --query")
-		}
 		return nil, nil
 	}
 	fields, err := commandjson.Parse([]byte(cmp.Or(c.Data, "{}")))
@@ -84,7 +81,7 @@ func (c *readCommand) query(ctx context.Context, cl *client.Client, types *admin
 	// The user may have given the query's name without its protobuf package. Send a query with that name
 	// anyway, because the node's error reveals the full name.
 	if adminclient.IsUnknownType(err) {
-		_, refusal := cl.Read(ctx, c.Kind, c.ID, client.ReadOptions{Query: &anypb.Any{TypeUrl: "type.googleapis.com/" + c.Query}, Stale: c.Stale})
+		_, refusal := c.client.Read(ctx, c.Kind, c.ID, client.ReadOptions{Query: &anypb.Any{TypeUrl: "type.googleapis.com/" + c.Query}, Stale: c.Stale})
 		full, ok := fullName(c.Query, refusal)
 		if !ok {
 			return nil, cmp.Or(refusal, err)

@@ -16,6 +16,22 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
+// printRepair prints what a repair has changed, or would change.
+func printRepair(std streams, types *adminclient.Types, req *nodev1.RepairEntityRequest, res *nodev1.RepairEntityResponse) {
+	printDifference(std.out, types, res)
+	if req.GetDelete() {
+		fmt.Fprintln(std.out, "  this deletes the entity with its tables, journals and timers")
+	}
+	if res.GetRepaired() {
+		fmt.Fprintf(std.out, "repaired: the entity is at version %d\n", res.GetVersion())
+		return
+	}
+	if res.GetVersion() == 0 {
+		fmt.Fprintf(std.err, "warning: %s has not received any command or event yet; check the ID\n", oneLine(nameOf(req.GetEntity())))
+	}
+	fmt.Fprintf(std.out, "nothing was changed: to repair the entity, add --if-version %d\n", res.GetVersion())
+}
+
 // printDifference prints the old values of the fields that a repair changes with "-", and the new ones with "+".
 func printDifference(w io.Writer, types *adminclient.Types, res *nodev1.RepairEntityResponse) {
 	pair := func(what string, before, after *recordv1.Payload) {

@@ -24,11 +24,6 @@ type reporter interface {
 // Run runs the selected subcommand.
 func (f *reportFlags) Run(ctx context.Context, parsed *kong.Context, std streams) error {
 	c, _ := reflect.TypeAssert[reporter](parsed.Selected().Target.Addr()) // a test checks this
-	if t, ok := c.(connected); ok {
-		if _, err := t.ProvideCluster(std); err != nil {
-			return err
-		}
-	}
 	return printResult(std, f.JSON, func(std streams) (any, error) { return c.report(ctx, std) })
 }
 
@@ -43,11 +38,13 @@ func failUnless(ok bool) error {
 // jsonLines is a result that --json prints as one object per line.
 type jsonLines []any
 
-// printResult calls run, and prints either its text or its result as JSON.
+// printResult calls run, and prints either its text or its result as JSON. It fails if the text cannot be written, so run
+// need not check that.
 func printResult(std streams, asJSON bool, run func(streams) (any, error)) error {
 	if !asJSON {
-		_, err := run(std)
-		return err
+		out := &written{Writer: std.out}
+		_, err := run(streams{out: out, err: std.err})
+		return cmp.Or(err, out.err)
 	}
 	result, err := run(streams{out: io.Discard, err: std.err})
 	switch result := result.(type) {

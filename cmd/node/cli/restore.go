@@ -28,21 +28,25 @@ type firstNodeFlags struct {
 	changeFlags `embed:""`
 }
 
+// plan plans to fill the node's directory from a source.
+func (f *firstNodeFlags) plan(progress *tracker, c restore.Config, source restore.Source) adminclient.Operation[*restore.Report] {
+	return func(ctx context.Context, dryRun bool) (*restore.Report, error) {
+		ctx, stop := cleanUpOnSignals(ctx)
+		defer stop()
+		defer progress.end()
+		c.Node, c.Dir, c.Preview, c.Progress = f.ID, f.Dir, dryRun, progress.set
+		return restore.Run(ctx, c, source)
+	}
+}
+
+// restore previews or applies that plan, and prints its report.
 func (f *firstNodeFlags) restore(ctx context.Context, std streams, c restore.Config, source restore.Source) (any, error) {
 	if err := node.CheckID(f.ID); err != nil {
 		return nil, usage("--%v", err)
 	}
-	c.Node, c.Dir = f.ID, f.Dir
-	progress := newTracker(std.err)
-	c.Progress = progress.set
-	ctx, stop := cleanUpOnSignals(ctx)
-	report, err := restore.Run(ctx, c, source)
-	progress.end()
-	stop()
-	if err != nil {
-		return nil, err
-	}
-	return report, printRestore(std.out, report, f.Dir)
+	return perform(ctx, &f.changeFlags, f.plan(newTracker(std.err), c, source), func(report *restore.Report) {
+		printRestore(std.out, report, f.Dir)
+	})
 }
 
 // backupRestoreCommand restores a backup, or a point in time.
@@ -54,14 +58,16 @@ type backupRestoreCommand struct {
 	EmptyShards    bool `help:"With --force: start a shard empty if no backup has an intact copy. Its entities are lost."`
 }
 
-func (c *backupRestoreCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+func (c *backupRestoreCommand) needsYes() bool { return c.Force }
+
+func (c *backupRestoreCommand) change(ctx context.Context, std streams) (any, error) {
 	switch {
 	case c.Force:
-		return c.restore(ctx, std, restore.Config{Force: true, Preview: !c.Yes, EmptyShards: c.EmptyShards}, c.salvage(std))
-	case c.Yes || c.EmptyShards:
+		return c.restore(ctx, std, restore.Config{Force: true, EmptyShards: c.EmptyShards}, c.salvage(std))
+	case c.Yes && !c.DryRun || c.EmptyShards:
 		return nil, usage("--yes and --empty-shards need --force")
 	}
-	report, err := c.restore(ctx, std, restore.Config{Preview: c.DryRun}, c.source(std))
+	report, err := c.restore(ctx, std, restore.Config{}, c.source(std))
 	if backup.IsDamage(err) {
 		return nil, fmt.Errorf("%w; add --force to preview what can be restored all the same", err)
 	}
@@ -89,12 +95,7 @@ func (p *backupPoint) salvage(std streams) restore.Source {
 
 func (p *backupPoint) source(std streams) restore.Source {
 	return func(ctx context.Context, work string) (*restore.Material, error) {
-		progress := newTracker(std.err)
-		archive, point, err := p.open(ctx, progress)
-		if err != nil {
-			return nil, err
-		}
-		cut, err := archive.Materialise(ctx, point, work, progress.follow)
+		cut, err := p.unpack(ctx, std, work)
 		if err != nil {
 			return nil, err
 		}
@@ -116,7 +117,7 @@ type clusterRecoverCommand struct {
 	EmptyShards    bool   `help:"Start a shard empty if no directory has a replica of it. Its entities are lost."`
 }
 
-func (c *clusterRecoverCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+func (c *clusterRecoverCommand) change(ctx context.Context, std streams) (any, error) {
 	if slices.Contains(c.Dirs, c.Dir) {
 		return nil, usage("--dir %s is one of the directories to recover from, which are never modified: give an empty directory", c.Dir)
 	}
@@ -131,7 +132,7 @@ func (c *clusterRecoverCommand) change(ctx context.Context, std streams, _ nodev
 	if c.FillFrom != "" {
 		source = source.Or((&backupPoint{backupPlace: backupPlace{c.FillFrom}, KeyFile: c.KeyFile}).source(std))
 	}
-	report, err := c.restore(ctx, std, restore.Config{Preview: !c.Yes, EmptyShards: c.EmptyShards}, source)
+	report, err := c.restore(ctx, std, restore.Config{EmptyShards: c.EmptyShards}, source)
 	return report, errors.Join(err, survivors.Close())
 }
 
@@ -145,29 +146,26 @@ type clusterResumeCommand struct {
 	Wait        time.Duration `default:"1m" help:"How long to wait for the shards to be replicated to all initial nodes and for the old cluster to stop, and then for the timers to be released."`
 }
 
-func (c *clusterResumeCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
-	if s, _ := c.cluster.Status(ctx); !c.DryRun && metastate.LatestRestore(s.GetMeta()).GetPaused() {
+func (c *clusterResumeCommand) change(ctx context.Context, std streams) (any, error) {
+	if s, _ := c.cluster.Status(ctx); !c.preview && metastate.LatestRestore(s.GetMeta()).GetPaused() {
 		fmt.Fprintln(std.err, "resuming takes up to a minute, so that a client whose clock is ahead causes no duplicate")
 	}
 	req := &nodev1.ResumeRequest{RepeatCalls: c.RepeatCalls, Timers: c.Timers, HoldTimers: c.HoldTimers}
-	res, err := c.cluster.PlanResume(req, c.Wait).Run(ctx, c.DryRun)
-	if err != nil {
-		return nil, err
-	}
-	events := "the cluster has already been resumed"
-	if res.GetResumed() {
-		format := c.tense("event delivery has resumed; sinks resumed: %s; sources resumed: %s", "would resume event delivery; sinks: %s; sources: %s")
-		events = fmt.Sprintf(format, cmp.Or(strings.Join(res.GetSinks(), ", "), "none"), cmp.Or(strings.Join(res.GetSources(), ", "), "none"))
-	}
-	timers := c.tense("timers are running", "")
-	if res.GetTimersHeld() {
-		timers = c.tense(heldTimers(res.GetWaitingFor()), "timers would wait for "+res.GetWaitingFor())
-	}
-	printLines(std.out, []string{events, timers})
-	if !c.DryRun {
-		warnOfHeldSagas(ctx, std, admin)
-	}
-	return res, nil
+	return perform(ctx, &c.changeFlags, c.cluster.PlanResume(req, c.Wait), func(res *nodev1.ResumeResponse) {
+		events := "the cluster has already been resumed"
+		if res.GetResumed() {
+			format := c.tense("event delivery has resumed; sinks resumed: %s; sources resumed: %s", "would resume event delivery; sinks: %s; sources: %s")
+			events = fmt.Sprintf(format, cmp.Or(strings.Join(res.GetSinks(), ", "), "none"), cmp.Or(strings.Join(res.GetSources(), ", "), "none"))
+		}
+		timers := c.tense("timers are running", "")
+		if res.GetTimersHeld() {
+			timers = c.tense(heldTimers(res.GetWaitingFor()), "timers would wait for "+res.GetWaitingFor())
+		}
+		printLines(std.out, []string{events, timers})
+		if !c.preview {
+			warnOfHeldSagas(ctx, std, c.admin)
+		}
+	})
 }
 
 // clusterStageCommand makes a restored cluster a staging cluster.
@@ -176,13 +174,10 @@ type clusterStageCommand struct {
 	changeFlags `embed:""`
 }
 
-func (c *clusterStageCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
-	res, err := c.cluster.PlanStage().Run(ctx, c.DryRun)
-	if err != nil {
-		return nil, err
-	}
-	_, err = fmt.Fprintf(std.out, "the cluster %s commands and events between entities; sinks, sources and timers stay paused\n", c.tense("executes", "would execute"))
-	return res, err
+func (c *clusterStageCommand) change(ctx context.Context, std streams) (any, error) {
+	return perform(ctx, &c.changeFlags, c.cluster.PlanStage(), func(res *nodev1.StageResponse) {
+		fmt.Fprintf(std.out, "the cluster %s commands and events between entities; sinks, sources and timers stay paused\n", c.tense("executes", "would execute"))
+	})
 }
 
 // warnOfHeldSagas warns if sagas are held, or if it cannot tell.

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 	"io"
@@ -14,8 +13,7 @@ import (
 )
 
 // printRestore prints the report of a restore or a forced recovery as text.
-func printRestore(out io.Writer, r *restore.Report, dir string) error {
-	w := &bytes.Buffer{}
+func printRestore(w io.Writer, r *restore.Report, dir string) {
 	operation, advice := "restore", "If an intact backup is recent enough, restore that with --backup or --at."
 	if r.Forced {
 		operation, advice = "recovery", "If you can still start a majority of the nodes, do that instead: it loses no data."
@@ -29,7 +27,7 @@ func printRestore(out io.Writer, r *restore.Report, dir string) error {
 	for _, s := range r.Shards {
 		table.row(s.Shard, cmp.Or(s.From, "NOTHING IS LEFT"), s.Index, s.Entities, s.Keys, exactly(s.LastCommand))
 	}
-	_ = table.Flush()
+	table.end()
 	printMissing(w, r)
 	printUncommitted(w, r)
 	printRepeated(w, r)
@@ -56,8 +54,6 @@ This report is kept in %s.
 	} else {
 		fmt.Fprintln(w, advice, "Otherwise, add --yes.")
 	}
-	_, err := w.WriteTo(out)
-	return err
 }
 
 func printMissing(w io.Writer, r *restore.Report) {

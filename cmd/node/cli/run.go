@@ -2,12 +2,9 @@ package cli
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"io"
 
 	"writ/actors/entity"
-	"writ/internal/tools/exitcode"
 )
 
 // Run runs one subcommand in this process and returns its exit status. It is [Main] for tests and
@@ -15,8 +12,5 @@ import (
 // Only --help and --version exit the process.
 func Run(ctx context.Context, args []string, stdout, stderr io.Writer, kinds ...entity.Definer) int {
 	err := withKinds(kinds).run(ctx, args, streams{out: stdout, err: stderr})
-	if err != nil && !errors.Is(err, errSilent) {
-		fmt.Fprintln(&escaping{to: stderr}, "writ:", err)
-	}
-	return exitcode.Of(err)
+	return conclude(stderr, err)
 }

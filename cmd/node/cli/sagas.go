@@ -34,23 +34,23 @@ type sagasCommand struct {
 // sagaFilter holds the flags that select sagas.
 type sagaFilter struct {
 	target  `embed:""`
-	Tenant  filterText `placeholder:"TENANT" help:"Only sagas of this tenant. Default: all tenants, but with --entity the token's own."`
-	Kind    filterText `placeholder:"KIND" help:"Only sagas of this kind."`
-	Entity  filterText `placeholder:"KIND/ID" help:"Only sagas of this entity."`
-	Saga    filterText `placeholder:"ID" help:"With --entity: only the saga with this id."`
-	Key     filterText `placeholder:"KEY" help:"Only sagas whose command has this idempotency key."`
-	Command filterText `placeholder:"TYPE" help:"Only sagas of this command."`
-	State   filterText `placeholder:"STATE,..." help:"Only sagas in these states: running, waiting, undoing, stuck, held, completed, undone, abandoned, or all."`
-	Step    filterText `placeholder:"NAME" help:"Only sagas at this step."`
+	Tenant  string `placeholder:"TENANT" nonempty:"" help:"Only sagas of this tenant. Default: all tenants, but with --entity the token's own."`
+	Kind    string `placeholder:"KIND" nonempty:"" help:"Only sagas of this kind."`
+	Entity  string `placeholder:"KIND/ID" nonempty:"" help:"Only sagas of this entity."`
+	Saga    string `placeholder:"ID" nonempty:"" help:"With --entity: only the saga with this id."`
+	Key     string `placeholder:"KEY" nonempty:"" help:"Only sagas whose command has this idempotency key."`
+	Command string `placeholder:"TYPE" nonempty:"" help:"Only sagas of this command."`
+	State   string `placeholder:"STATE,..." nonempty:"" help:"Only sagas in these states: running, waiting, undoing, stuck, held, completed, undone, abandoned, or all."`
+	Step    string `placeholder:"NAME" nonempty:"" help:"Only sagas at this step."`
 }
 
 // find completes a request from the flags, and returns what it selects. The request's states are the default.
-func (f *sagaFilter) find(ctx context.Context, admin nodev1.AdminServiceClient, req *nodev1.ListSagasRequest) (*nodev1.ListSagasResponse, error) {
-	req.Tenant, req.Kind, req.Saga, req.Key, req.Command, req.Step = string(f.Tenant), string(f.Kind), string(f.Saga), []byte(f.Key), string(f.Command), string(f.Step)
+func (f *sagaFilter) find(ctx context.Context, req *nodev1.ListSagasRequest) (*nodev1.ListSagasResponse, error) {
+	req.Tenant, req.Kind, req.Saga, req.Key, req.Command, req.Step = f.Tenant, f.Kind, f.Saga, []byte(f.Key), f.Command, f.Step
 	if f.State == "all" {
 		req.States = nil
 	} else if f.State != "" {
-		req.States = strings.Split(string(f.State), ",")
+		req.States = strings.Split(f.State, ",")
 	}
 	for _, state := range req.GetStates() {
 		if !slices.Contains(saga.States(), state) {
@@ -60,31 +60,24 @@ func (f *sagaFilter) find(ctx context.Context, admin nodev1.AdminServiceClient, 
 	if f.Saga != "" && f.Entity == "" {
 		return nil, usage("--saga needs --entity, because the sagas of two entities can have the same id")
 	}
-	if f.Entity != "" {
-		ref, err := parseEntity(req.GetTenant(), req.GetKind(), string(f.Entity))
-		if err == nil {
-			req.Kind, req.Id = ref.GetKind(), ref.GetId()
-			req.Tenant, err = f.cluster.TenantOr(ctx, req.GetTenant())
-		}
-		if err != nil {
-			return nil, err
-		}
+	if err := f.selectEntity(ctx, f.Entity, &req.Tenant, &req.Kind, &req.Id); err != nil {
+		return nil, err
 	}
-	found, err := adminclient.Sagas(ctx, admin, req)
+	found, err := adminclient.Sagas(ctx, f.admin, req)
 	if err == nil && len(found.GetSagas())+len(found.GetCounts()) == 0 {
-		err = adminclient.CheckKinds(ctx, admin, req.GetKind())
+		err = adminclient.CheckKinds(ctx, f.admin, req.GetKind())
 	}
 	return found, err
 }
 
 // first returns at most limit sagas, or all if that is 0. It says so if it leaves some out.
-func (f *sagaFilter) first(ctx context.Context, std streams, admin nodev1.AdminServiceClient, req *nodev1.ListSagasRequest, limit uint32) ([]*nodev1.SagaInfo, error) {
+func (f *sagaFilter) first(ctx context.Context, std streams, req *nodev1.ListSagasRequest, limit uint32) ([]*nodev1.SagaInfo, error) {
 	if limit > 0 {
 		req.Limit = limit + 1
 	}
-	found, err := f.find(ctx, admin, req)
+	found, err := f.find(ctx, req)
 	if err == nil && len(found.GetSagas()) == 0 {
-		f.noteEntityTenant(ctx, string(f.Tenant), string(f.Entity))
+		f.noteEntityTenant(ctx, f.Tenant, f.Entity)
 	}
 	if err != nil || limit == 0 || len(found.GetSagas()) <= int(limit) {
 		return found.GetSagas(), err
@@ -96,13 +89,13 @@ func (f *sagaFilter) first(ctx context.Context, std streams, admin nodev1.AdminS
 // sagaSearch holds the flags of the subcommands that only look for sagas.
 type sagaSearch struct {
 	sagaFilter `embed:""`
-	ExternalID filterText `name:"external-id" placeholder:"KEY" help:"Only sagas with a call that its receiver knows by this idempotency key or id. It also finds those that have ended."`
+	ExternalID string `name:"external-id" placeholder:"KEY" nonempty:"" help:"Only sagas with a call that its receiver knows by this idempotency key or id. It also finds those that have ended."`
 }
 
 // noMatch says that no saga was found. A key that was given may be a call's instead of a command's.
 func (s *sagaSearch) noMatch(why string) string {
 	if s.Key != "" {
-		why += ". " + explain.ExternalIDHint(string(s.Key))
+		why += ". " + explain.ExternalIDHint(s.Key)
 	}
 	return "no saga matches" + why
 }
@@ -117,12 +110,12 @@ type sagasListCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *sagasListCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+func (c *sagasListCommand) Run(ctx context.Context, std streams) error {
 	req, why := &nodev1.ListSagasRequest{States: saga.OpenStates()}, ""
 	if c.ExternalID != "" {
-		req, why = &nodev1.ListSagasRequest{ExternalId: string(c.ExternalID)}, endedSagasExpire
+		req, why = &nodev1.ListSagasRequest{ExternalId: c.ExternalID}, endedSagasExpire
 	}
-	list, err := c.first(ctx, std, admin, req, c.Limit)
+	list, err := c.first(ctx, std, req, c.Limit)
 	if err != nil {
 		return err
 	}
@@ -154,13 +147,13 @@ type sagasCountCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *sagasCountCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
-	found, err := c.find(ctx, admin, &nodev1.ListSagasRequest{States: saga.OpenStates(), Count: true})
+func (c *sagasCountCommand) Run(ctx context.Context, std streams) error {
+	found, err := c.find(ctx, &nodev1.ListSagasRequest{States: saga.OpenStates(), Count: true})
 	if err != nil {
 		return err
 	}
 	if len(found.GetCounts()) == 0 {
-		c.noteEntityTenant(ctx, string(c.Tenant), string(c.Entity))
+		c.noteEntityTenant(ctx, c.Tenant, c.Entity)
 	}
 	table := newListing(std.out, c.JSON, "KIND", "COMMAND", "STATE", "STEP", "PROBLEM", "SAGAS", "OLDEST BEGAN")
 	for _, g := range adminclient.SagaGroups(found.GetCounts()) {
@@ -177,16 +170,16 @@ type sagasShowCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *sagasShowCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+func (c *sagasShowCommand) Run(ctx context.Context, std streams) error {
 	if c.Entity+c.Key+c.ExternalID+c.State == "" {
 		return usage("say which sagas to show: --entity KIND/ID, --key KEY, --external-id KEY or --state STATE")
 	}
-	list, err := c.first(ctx, std, admin, &nodev1.ListSagasRequest{Timeline: true, Payloads: c.Payloads, ExternalId: string(c.ExternalID)}, c.Limit)
+	list, err := c.first(ctx, std, &nodev1.ListSagasRequest{Timeline: true, Payloads: c.Payloads, ExternalId: c.ExternalID}, c.Limit)
 	if err == nil && len(list) == 0 {
 		return errors.New(c.noMatch(endedSagasExpire))
 	}
 	for i := 0; i < len(list) && err == nil; i++ {
-		s := explain.Timeline(ctx, admin, list[i])
+		s := explain.Timeline(ctx, c.admin, list[i])
 		if c.JSON {
 			err = json.NewEncoder(std.out).Encode(s)
 			continue

@@ -28,41 +28,41 @@ type sagaChange struct {
 	changeFlags `embed:"" set:"json=one JSON object for each saga, as it was before the change"`
 }
 
-func (c *sagasChangeCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
+func (c *sagasChangeCommand) change(ctx context.Context, std streams) (any, error) {
 	if !c.All && c.File == "" && c.Tenant+c.Kind+c.Entity+c.Saga+c.Key+c.Command+c.State+c.Step == "" {
 		return nil, usage("say which sagas to %s: --entity KIND/ID, another filter, --file or --all", c.action)
 	}
 	action := adminclient.SagaActions()[c.action]
-	list, err := c.selected(ctx, admin, action)
+	list, err := c.selected(ctx, action)
 	if err == nil && c.File != "" {
 		list, err = sagasInFile(std, c.File, list)
 	}
 	if selected := len(list); err == nil && c.Saga == "" {
-		if list, err = adminclient.WithoutFollowers(ctx, admin, action.Action, list, c.Entity != "" || c.File != ""); err == nil && len(list) < selected {
+		if list, err = adminclient.WithoutFollowers(ctx, c.admin, action.Action, list, c.Entity != "" || c.File != ""); err == nil && len(list) < selected {
 			fmt.Fprintf(std.err, "left out %s with a parent: a child follows the decision on its parent\n", count(selected-len(list), "saga"))
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	return c.apply(ctx, std, admin, action, &nodev1.ChangeSagaRequest{Action: action.Action}, list)
+	return c.apply(ctx, std, action, &nodev1.ChangeSagaRequest{Action: action.Action}, list)
 }
 
 // selected returns the sagas that the flags select, and for which the action is meant. If the flags name an entity or
 // a key and there is none, it returns the other open ones, so that the node decides and gives its reason.
-func (c *sagaChange) selected(ctx context.Context, admin nodev1.AdminServiceClient, action adminclient.SagaAction) ([]*nodev1.SagaInfo, error) {
+func (c *sagaChange) selected(ctx context.Context, action adminclient.SagaAction) ([]*nodev1.SagaInfo, error) {
 	timeline := c.action == "settle" // its preview describes the call
-	found, err := c.find(ctx, admin, &nodev1.ListSagasRequest{States: action.States, Timeline: timeline})
+	found, err := c.find(ctx, &nodev1.ListSagasRequest{States: action.States, Timeline: timeline})
 	if err == nil && action.Action == nodev1.ChangeSagaRequest_CANCEL {
 		found.Sagas = slices.DeleteFunc(found.GetSagas(), func(s *nodev1.SagaInfo) bool { return s.GetSaga().GetFailure() != nil })
 	}
 	named := c.Entity+c.Key != ""
 	if err == nil && named && len(found.GetSagas()) == 0 {
-		found, err = c.find(ctx, admin, &nodev1.ListSagasRequest{States: saga.OpenStates(), Timeline: timeline})
+		found, err = c.find(ctx, &nodev1.ListSagasRequest{States: saga.OpenStates(), Timeline: timeline})
 	}
 	list := slices.DeleteFunc(found.GetSagas(), func(s *nodev1.SagaInfo) bool { return !saga.IsOpen(s.GetSaga()) })
 	if err == nil && named && len(list) == 0 {
-		c.noteEntityTenant(ctx, string(c.Tenant), string(c.Entity))
+		c.noteEntityTenant(ctx, c.Tenant, c.Entity)
 		err = errors.New(`no open saga matches: "writ sagas show" with the same filter shows those that have ended`)
 	}
 	return list, err
@@ -93,10 +93,10 @@ func sagasInFile(std streams, path string, list []*nodev1.SagaInfo) ([]*nodev1.S
 
 // apply sends a change for each saga, or previews it. It prints the sagas that take it. One that fails does not stop
 // the others.
-func (c *sagaChange) apply(ctx context.Context, std streams, admin nodev1.AdminServiceClient, action adminclient.SagaAction, change *nodev1.ChangeSagaRequest, list []*nodev1.SagaInfo) (any, error) {
+func (c *sagaChange) apply(ctx context.Context, std streams, action adminclient.SagaAction, change *nodev1.ChangeSagaRequest, list []*nodev1.SagaInfo) (any, error) {
 	// A cancellation may meet a saga that has moved on, unless its position has selected it.
-	plan := adminclient.PlanSagas(admin, c.action, change, list, change.GetAction() != nodev1.ChangeSagaRequest_CANCEL || c.Step+c.State != "")
-	plan.Run(ctx, !c.Yes)
+	plan := adminclient.PlanSagas(c.admin, c.action, change, list, change.GetAction() != nodev1.ChangeSagaRequest_CANCEL || c.Step+c.State != "")
+	plan.Run(ctx, c.preview)
 	taken, err := plan.Results()
 	table := newSagaTable(std.out, false, len(taken))
 	var result jsonLines
@@ -104,12 +104,12 @@ func (c *sagaChange) apply(ctx context.Context, std streams, admin nodev1.AdminS
 	for _, item := range taken {
 		result, parents = append(result, sagaRow(table, item.Saga)), append(parents, item.Note)
 	}
-	err = errors.Join(err, table.Flush())
+	table.end()
 	switch {
 	case len(list) == 0:
 		fmt.Fprintln(std.err, "no saga matches")
 	case len(taken) == 0:
-	case c.Yes:
+	case !c.preview:
 		fmt.Fprintln(std.err, action.Done, count(len(taken), "saga"))
 	default:
 		printLines(std.err, append(parents, action.Follows))
@@ -126,7 +126,7 @@ type sagasSettleCommand struct {
 	Reply      *string `placeholder:"JSON" help:"With --happened: the reply, which the saga's next step and the undo get."`
 }
 
-func (c *sagasSettleCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
+func (c *sagasSettleCommand) change(ctx context.Context, std streams) (any, error) {
 	action := adminclient.SagaActions()["settle"]
 	change := &nodev1.ChangeSagaRequest{Action: action.Action, Call: c.Call}
 	switch {
@@ -139,7 +139,7 @@ func (c *sagasSettleCommand) change(ctx context.Context, std streams, admin node
 	case c.Failed:
 		change.Action = nodev1.ChangeSagaRequest_SETTLE_FAILED
 	}
-	list, err := c.selected(ctx, admin, action)
+	list, err := c.selected(ctx, action)
 	if err != nil {
 		return nil, err
 	}
@@ -149,7 +149,7 @@ func (c *sagasSettleCommand) change(ctx context.Context, std streams, admin node
 	if c.Failed && len(list) == 1 && len(list[0].GetSaga().GetSteps()) > 0 {
 		action = c.describeFailed(action, list[0])
 	}
-	return c.apply(ctx, std, admin, action, change, list)
+	return c.apply(ctx, std, action, change, list)
 }
 
 // describeFailed makes the preview and the result say what --failed does to a saga. The node refuses the verdict if the

@@ -9,8 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -24,14 +22,6 @@ type securityCommand struct {
 	Whoami whoamiCommand         `cmd:"" help:"Show the permissions of a token and the issuer's rule that it matches, or why it is refused."`
 }
 
-// askSecurity calls a method of the security service, given as "call", and returns the response of the first
-// node that answers.
-func askSecurity[Req, Res any](ctx context.Context, cluster *adminclient.Cluster, req *Req,
-	call func(nodev1.SecurityServiceClient, context.Context, *Req, ...grpc.CallOption) (*Res, error),
-) (*Res, error) {
-	return adminclient.Ask(ctx, cluster, nodev1.NewSecurityServiceClient, call, req)
-}
-
 type securityStatusCommand struct {
 	statusFlags `embed:""`
 	Wait        time.Duration `help:"Wait up to this long for all nodes to agree."`
@@ -39,7 +29,7 @@ type securityStatusCommand struct {
 
 func (c *securityStatusCommand) report(ctx context.Context, std streams) (any, error) {
 	for over := time.Now().Add(c.Wait); ; <-time.After(250 * time.Millisecond) {
-		res, err := askSecurity(ctx, c.cluster, &nodev1.KeysRequest{}, nodev1.SecurityServiceClient.Keys)
+		res, err := adminclient.Ask(ctx, c.cluster, nodev1.NewSecurityServiceClient, nodev1.SecurityServiceClient.Keys, &nodev1.KeysRequest{})
 		if err != nil {
 			return nil, err
 		}
@@ -97,7 +87,7 @@ type securityLogCommand struct {
 }
 
 func (c *securityLogCommand) report(ctx context.Context, std streams) (any, error) {
-	res, err := askSecurity(ctx, c.cluster, &nodev1.ListOrdersRequest{Who: c.Who, Limit: c.Limit}, nodev1.SecurityServiceClient.ListOrders)
+	res, err := adminclient.Ask(ctx, c.cluster, nodev1.NewSecurityServiceClient, nodev1.SecurityServiceClient.ListOrders, &nodev1.ListOrdersRequest{Who: c.Who, Limit: c.Limit})
 	if err != nil {
 		return nil, err
 	}
@@ -129,7 +119,7 @@ type whoamiCommand struct {
 }
 
 func (c *whoamiCommand) report(ctx context.Context, std streams) (any, error) {
-	id, err := askSecurity(ctx, c.cluster, &nodev1.WhoAmIRequest{}, nodev1.SecurityServiceClient.WhoAmI)
+	id, err := c.cluster.WhoAmI(ctx)
 	if err != nil {
 		return nil, err
 	}

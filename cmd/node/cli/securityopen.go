@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	nodev1 "writ/proto/writ/node/v1"
+	"writ/internal/tools/adminclient"
 	"writ/sharding/cluster"
 )
 
@@ -16,21 +16,35 @@ type securityOpenCommand struct {
 	Yes         bool   `help:"Confirm that everybody who can connect to the node may read and change all data."`
 }
 
-func (c *securityOpenCommand) change(_ context.Context, std streams, _ nodev1.AdminServiceClient) (_ any, err error) {
-	id, err := cluster.OpenStopped(c.Dir)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, id.Close()) }()
-	secured := cluster.CheckOpen(c.Dir) != nil
-	if secured && !c.Yes {
-		return nil, unconfirmed("without tokens, everybody who can connect to node %s can read and change all data: add --yes to allow that", id.Name())
-	}
-	if secured {
-		if err := id.ForgetTokens(); err != nil {
-			return nil, err
+// openResult is the JSON output. Changed is set if the directory has run with tokens.
+type openResult struct {
+	Changed bool   `json:"changed"`
+	Node    string `json:"node"`
+}
+
+// planOpen plans to make a stopped node's directory forget that it has run with tokens.
+func planOpen(dir string) adminclient.Operation[openResult] {
+	return func(_ context.Context, dryRun bool) (res openResult, err error) {
+		id, err := cluster.OpenStopped(dir)
+		if err != nil {
+			return res, err
 		}
+		res = openResult{Changed: cluster.CheckOpen(dir) != nil, Node: id.Name()}
+		if res.Changed && !dryRun {
+			err = id.ForgetTokens()
+		}
+		return res, errors.Join(err, id.Close())
 	}
-	_, err = fmt.Fprintf(std.out, "node %s can start without tokens\n", id.Name())
-	return map[string]any{"node": id.Name(), "changed": secured}, err
+}
+
+func (c *securityOpenCommand) change(ctx context.Context, std streams) (any, error) {
+	res, err := planOpen(c.Dir).Run(ctx, c.preview)
+	switch {
+	case err != nil:
+		return nil, err
+	case res.Changed && c.preview:
+		return nil, unconfirmed("without tokens, everybody who can connect to node %s can read and change all data: add --yes to allow that", res.Node)
+	}
+	fmt.Fprintf(std.out, "node %s can start without tokens\n", res.Node)
+	return res, nil
 }

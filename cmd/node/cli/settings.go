@@ -144,6 +144,41 @@ func givenOnce(parsed *kong.Context) error {
 	return nil
 }
 
+// givenWithValues refuses an empty value for a flag or an argument with the tag "nonempty". It probably comes from an unset
+// shell variable, and might otherwise select everything.
+func givenWithValues(parsed *kong.Context) error {
+	for _, part := range parsed.Path {
+		value := part.Positional
+		if part.Flag != nil {
+			value = part.Flag.Value
+		}
+		switch {
+		case value == nil || !value.Tag.Has("nonempty") || !value.Target.IsZero():
+		case value.Required:
+			return usage("%s is empty", value.ShortSummary())
+		default:
+			return usage("%s is empty: give a value, or leave the flag out", value.ShortSummary())
+		}
+	}
+	return nil
+}
+
+// givenTogether refuses a flag that would be ignored, because a flag that its tag "requires" names is not given.
+func givenTogether(parsed *kong.Context) error {
+	given := map[string]bool{}
+	for _, flag := range parsed.Flags() {
+		given[flag.Name] = !flag.Target.IsZero()
+	}
+	for _, flag := range parsed.Flags() {
+		for other := range strings.FieldsSeq(flag.Tag.Get("requires")) {
+			if given[flag.Name] && !given[other] {
+				return usage("--%s requires --%s", flag.Name, other)
+			}
+		}
+	}
+	return nil
+}
+
 // onHangUp makes SIGHUP reload the nodes' tokens, keys and certificates, until stop is called.
 func onHangUp(nodes ...*node.Node) (stop func()) {
 	hangUps := make(chan os.Signal, 1)

@@ -32,7 +32,7 @@ func printSink(ctx context.Context, admin nodev1.AdminServiceClient, out io.Writ
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "events: %s\nwaiting: %v\n", adminclient.CountsText(sums[name]), b)
+	fmt.Fprintf(out, "events: %s\nwaiting: %v\n", adminclient.CountsText(sums.GetBySink()[name]), b)
 	if b.Reason != "" {
 		fmt.Fprintf(out, "  %s\n  \"writ lanes list --destination %s\" has the reason of each lane\n", oneLine(b.Reason), name)
 	}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"io"
 	"slices"
 	"strings"
@@ -36,13 +37,18 @@ func wantsObject(args []string) bool {
 	return false
 }
 
-// written is a writer that records whether anything was written to it.
+// written is a writer that records whether anything was written to it, and its first error.
 type written struct {
 	io.Writer
 	any bool
+	err error
 }
 
 func (w *written) Write(text []byte) (int, error) {
 	w.any = true
-	return w.Writer.Write(text)
+	n, err := w.Writer.Write(text)
+	if err != nil {
+		w.err = cmp.Or(w.err, err)
+	}
+	return n, err
 }

@@ -49,11 +49,8 @@ func (c *submitCommand) permit(id auth.Identity) error {
 }
 
 // Run implements the subcommand.
-func (c *submitCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster, cl *client.Client, schemas *adminclient.Schemas) error {
-	types := schemas.Of(c.Kind)
-	if c.DryRun && c.File == "" {
-		return usage("--dry-run requires --file")
-	}
+func (c *submitCommand) Run(ctx context.Context, std streams) error {
+	types := c.schemas.Of(c.Kind)
 	c.Check = c.Check || c.DryRun
 	if c.Check {
 		ctx = rpc.BeginPreview(ctx)
@@ -65,36 +62,33 @@ func (c *submitCommand) Run(ctx context.Context, std streams, cluster *adminclie
 		c.JSON.body = *c.Data
 	}
 	if c.File != "" {
-		err := c.runFile(ctx, std, cluster, cl, types)
+		err := c.runFile(ctx, std, types)
 		if err == nil && c.DryRun {
-			warnOfToken(ctx, std.err, cluster, c.permit)
+			c.warnOfToken(ctx, std.err, c.permit)
 		}
 		return err
 	}
-	return c.runOne(ctx, std, cl, types)
+	return c.runOne(ctx, std, types)
 }
 
-func (c *submitCommand) runOne(ctx context.Context, std streams, cl *client.Client, types *adminclient.Types) error {
+func (c *submitCommand) runOne(ctx context.Context, std streams, types *adminclient.Types) error {
 	for _, need := range []struct{ flag, value string }{{"kind", c.Kind}, {"id", c.ID}, {"key", c.Key}, {"command", c.Command}} {
 		if need.value == "" {
 			return usage("--%s is missing: name the entity, the key and the command, or give --file", need.flag)
 		}
 	}
-	if flag := c.needsFile(); flag != "" {
-		return usage("%s requires --file", flag)
-	}
-	command, err := c.resolve(ctx, std, cl, types)
+	command, err := c.resolve(ctx, std, types)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	if err := bulk.CheckID(c.ID); err != nil {
-		if used, _ := bulk.KeyUsed(ctx, cl, c.Kind, c.ID, c.Key, command, time.Time(c.Issued)); !used { // a retry gets its first outcome
+		if used, _ := bulk.KeyUsed(ctx, c.client, c.Kind, c.ID, c.Key, command, time.Time(c.Issued)); !used { // a retry gets its first outcome
 			return usage("--id: %w", err)
 		}
 	}
-	out, err := bulk.Submit(ctx, cl, c.Kind, c.ID, c.Key, command, time.Time(c.Issued))
+	out, err := bulk.Submit(ctx, c.client, c.Kind, c.ID, c.Key, command, time.Time(c.Issued))
 	if r, ok := errors.AsType[*client.RejectedError](err); ok {
 		err = adminclient.WithText(r, rejectedText(r))
 		if c.JSON.output {
@@ -167,15 +161,11 @@ func (f *jsonFlag) IsBool() bool { return true }
 
 // resolve builds the command's message. If --command is a short type name that is ambiguous or unknown,
 // resolve asks a node for the full name.
-func (c *submitCommand) resolve(ctx context.Context, std streams, cl *client.Client, types *adminclient.Types) (*anypb.Any, error) {
-	command, err := c.command(types, std)
-	if err != nil {
-		err = c.nameCommands(ctx, cl, err)
-		if full, ok := fullName(c.Command, err); ok {
-			c.Command = full
-			command, err = c.command(types, std)
-		}
-	}
+func (c *submitCommand) resolve(ctx context.Context, std streams, types *adminclient.Types) (command *anypb.Any, err error) {
+	err = c.withFullName(ctx, func() (err error) {
+		command, err = c.command(types, std)
+		return err
+	})
 	if err == nil || adminclient.Unavailable(err) {
 		return command, err
 	}
@@ -187,7 +177,7 @@ func (c *submitCommand) resolve(ctx context.Context, std streams, cl *client.Cli
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	retry := types.Stored().Retry(c.Command, fields)
-	if used, failed := bulk.KeyUsed(ctx, cl, c.Kind, c.ID, c.Key, retry, time.Time(c.Issued)); !used {
+	if used, failed := bulk.KeyUsed(ctx, c.client, c.Kind, c.ID, c.Key, retry, time.Time(c.Issued)); !used {
 		return nil, cmp.Or(failed, err)
 	}
 	return retry, nil
@@ -221,16 +211,20 @@ func (c *submitCommand) command(types *adminclient.Types, std streams) (*anypb.A
 	return command, nil
 }
 
-// nameCommands replaces an error about an unknown command type with the node's own error, which is more
-// helpful because it lists the kind's commands. It gets the node's error by making an Outcome call, which
-// changes nothing. Other errors are returned unchanged.
-func (c *submitCommand) nameCommands(ctx context.Context, cl *client.Client, err error) error {
+// withFullName calls try, which uses --command. If that name is short or unknown, it asks a node through an Outcome call,
+// which changes nothing. The node's error has the full name, with which it tries again, or else lists the kind's commands.
+func (c *submitCommand) withFullName(ctx context.Context, try func() error) error {
+	err := try()
 	if !adminclient.IsUnknownType(err) {
 		return err
 	}
-	_, listed := cl.Outcome(ctx, c.Kind, c.ID, c.Key, c.Command)
-	if e, ok := errors.AsType[*client.Error](listed); ok && e.Reason == client.ReasonInvalid {
-		return listed
+	_, refusal := c.client.Outcome(ctx, c.Kind, cmp.Or(c.ID, "any"), cmp.Or(c.Key, "any"), c.Command)
+	if full, ok := fullName(c.Command, refusal); ok {
+		c.Command = full
+		return try()
+	}
+	if e, ok := errors.AsType[*client.Error](refusal); ok && e.Reason == client.ReasonInvalid {
+		return refusal
 	}
 	return err
 }

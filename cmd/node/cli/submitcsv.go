@@ -7,7 +7,8 @@ import (
 	"strconv"
 	"strings"
 
-	"writ/actors/client"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
 	"writ/base/commandjson"
 	"writ/base/zones"
 	"writ/internal/tools/adminclient"
@@ -16,47 +17,22 @@ import (
 
 // csvFlags are the flags of submit that describe a CSV file.
 type csvFlags struct {
-	CSV        bool     `name:"csv" help:"With --file: the file is CSV with a header, and each row is one --command for an entity of --kind. A column sets the field of the same name. --id, --key, --data and --issued-at apply to every row."`
-	IDColumn   string   `name:"id-column" placeholder:"HEADER" help:"With --csv: the column that holds the entity's ID. Default: id."`
-	KeyColumn  string   `placeholder:"HEADER" help:"With --csv: the column that holds the idempotency key. Default: key."`
-	Column     []string `sep:"none" placeholder:"FIELD=HEADER" help:"With --csv: the column that sets a field, e.g. amount_minor=Cents or address.city=Town. Can be repeated."`
-	SkipColumn []string `sep:"none" placeholder:"HEADER" help:"With --csv: a column to ignore, or an empty text for the columns without a header. Can be repeated."`
-	Decimals   []string `sep:"none" placeholder:"FIELD=PLACES" help:"With --csv: an integer field whose cells are decimal amounts. With amount_minor=2, the cells 15 and 15.00 both mean 1500. Can be repeated."`
-	TimeZone   string   `placeholder:"ZONE" help:"With --csv: the time zone of dates and times that have none, e.g. UTC or Europe/Berlin."`
+	CSV        bool     `name:"csv" requires:"file" help:"With --file: the file is CSV with a header, and each row is one --command for an entity of --kind. A column sets the field of the same name. --id, --key, --data and --issued-at apply to every row."`
+	IDColumn   string   `name:"id-column" placeholder:"HEADER" requires:"file csv" help:"With --csv: the column that holds the entity's ID. Default: id."`
+	KeyColumn  string   `placeholder:"HEADER" requires:"file csv" help:"With --csv: the column that holds the idempotency key. Default: key."`
+	Column     []string `sep:"none" placeholder:"FIELD=HEADER" requires:"file csv" help:"With --csv: the column that sets a field, e.g. amount_minor=Cents or address.city=Town. Can be repeated."`
+	SkipColumn []string `sep:"none" placeholder:"HEADER" requires:"file csv" help:"With --csv: a column to ignore, or an empty text for the columns without a header. Can be repeated."`
+	Decimals   []string `sep:"none" placeholder:"FIELD=PLACES" requires:"file csv" help:"With --csv: an integer field whose cells are decimal amounts. With amount_minor=2, the cells 15 and 15.00 both mean 1500. Can be repeated."`
+	TimeZone   string   `placeholder:"ZONE" requires:"file csv" help:"With --csv: the time zone of dates and times that have none, e.g. UTC or Europe/Berlin."`
 
-	DecimalSeparator string `placeholder:"SIGN" help:"With --csv: \".\" or \",\". The other sign separates thousands. Needed for cells such as 1.250."`
-	MultilineCells   bool   `help:"With --csv: allow cells that span several lines."`
-	DateOrder        string `placeholder:"ORDER" help:"With --csv: dmy or mdy. Needed for cells such as 01/02/2026."`
-}
-
-// needsCSV returns the name of a flag that is set and requires --csv, or "" if there is none.
-func (f *csvFlags) needsCSV() string {
-	switch {
-	case f.IDColumn != "":
-		return "--id-column"
-	case f.KeyColumn != "":
-		return "--key-column"
-	case len(f.Column) > 0:
-		return "--column"
-	case len(f.SkipColumn) > 0:
-		return "--skip-column"
-	case len(f.Decimals) > 0:
-		return "--decimals"
-	case f.TimeZone != "":
-		return "--time-zone"
-	case f.DecimalSeparator != "":
-		return "--decimal-separator"
-	case f.MultilineCells:
-		return "--multiline-cells"
-	case f.DateOrder != "":
-		return "--date-order"
-	}
-	return ""
+	DecimalSeparator string `placeholder:"SIGN" requires:"file csv" help:"With --csv: \".\" or \",\". The other sign separates thousands. Needed for cells such as 1.250."`
+	MultilineCells   bool   `requires:"file csv" help:"With --csv: allow cells that span several lines."`
+	DateOrder        string `placeholder:"ORDER" requires:"file csv" help:"With --csv: dmy or mdy. Needed for cells such as 01/02/2026."`
 }
 
 // csvLayout validates the CSV flags, and returns the mapping from the file's columns to commands. Without
 // --csv, the file holds JSON objects, and csvLayout returns nil.
-func (c *submitCommand) csvLayout(ctx context.Context, cl *client.Client, types *adminclient.Types) (*bulk.CSV, error) {
+func (c *submitCommand) csvLayout(ctx context.Context, types *adminclient.Types) (*bulk.CSV, error) {
 	switch {
 	case !c.CSV:
 		return nil, c.checkJSONFlags()
@@ -98,16 +74,11 @@ func (c *submitCommand) csvLayout(ctx context.Context, cl *client.Client, types 
 	if layout.Constants, err = commandjson.Parse([]byte(cmp.Or(c.JSON.body, "{}"))); err != nil {
 		return nil, usage("--data: %w", err)
 	}
-	command, err := types.FindMessageByURL(c.Command)
-	if err != nil {
-		probe := *c
-		probe.ID, probe.Key = "any", "any"
-		err = probe.nameCommands(ctx, cl, err)
-		if full, ok := fullName(c.Command, err); ok {
-			command, err = types.FindMessageByURL(full)
-		}
-	}
-	if err != nil {
+	var command protoreflect.MessageType
+	if err := c.withFullName(ctx, func() (err error) {
+		command, err = types.FindMessageByURL(c.Command)
+		return err
+	}); err != nil {
 		return nil, err
 	}
 	layout.Command = command.Descriptor()

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"writ/actors/client"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/bulk"
 )
@@ -14,41 +13,19 @@ import (
 // fileFlags are the flags of submit that require --file.
 type fileFlags struct {
 	File      string  `help:"Send the commands in this file, one per line: {\"kind\",\"id\",\"key\",\"issued_at\",\"command\":{\"@type\":…}}. Commands for the same entity keep their order. The whole file is checked before anything is sent. Use - for standard input; a pipe is checked and sent line by line."`
-	Check     bool    `help:"With --file: check the file, and count the lines that would be executed or replayed and the entities that would be created. Nothing is sent."`
-	DryRun    bool    `help:"With --file: the same as --check."`
-	Results   string  `placeholder:"FILE" help:"With --file: write the result of every line to this file, as JSON objects in input order."`
-	From      int     `placeholder:"LINE" help:"With --file: start at this line, to resume an interrupted run. The --results file is appended to."`
-	KeepGoing bool    `help:"With --file: keep sending an entity's commands after one of them was refused or rejected."`
+	Check     bool    `requires:"file" help:"With --file: check the file, and count the lines that would be executed or replayed and the entities that would be created. Nothing is sent."`
+	DryRun    bool    `requires:"file" help:"With --file: the same as --check."`
+	Results   string  `placeholder:"FILE" requires:"file" help:"With --file: write the result of every line to this file, as JSON objects in input order."`
+	From      int     `placeholder:"LINE" requires:"file" help:"With --file: start at this line, to resume an interrupted run. The --results file is appended to."`
+	KeepGoing bool    `requires:"file" help:"With --file: keep sending an entity's commands after one of them was refused or rejected."`
 	Clients   int     `default:"64" help:"With --file: number of commands in flight. With 1, all lines are sent in file order."`
-	Rate      float64 `placeholder:"N" help:"With --file: send at most this many commands per second. Default: no limit."`
-	Private   bool    `help:"With --file: also send commands that are declared private. The token needs the permissions write and repair."`
+	Rate      float64 `placeholder:"N" requires:"file" help:"With --file: send at most this many commands per second. Default: no limit."`
+	Private   bool    `requires:"file" help:"With --file: also send commands that are declared private. The token needs the permissions write and repair."`
 
 	csvFlags `embed:""`
 }
 
-// needsFile returns the name of the first flag that was given but is valid only with --file, or "" if there
-// is none.
-func (f *fileFlags) needsFile() string {
-	switch {
-	case f.Check:
-		return "--check"
-	case f.Results != "":
-		return "--results"
-	case f.From != 0:
-		return "--from"
-	case f.KeepGoing:
-		return "--keep-going"
-	case f.Rate != 0:
-		return "--rate"
-	case f.Private:
-		return "--private"
-	case f.CSV:
-		return "--csv"
-	}
-	return f.needsCSV()
-}
-
-func (c *submitCommand) runFile(ctx context.Context, std streams, cluster *adminclient.Cluster, cl *client.Client, types *adminclient.Types) error {
+func (c *submitCommand) runFile(ctx context.Context, std streams, types *adminclient.Types) error {
 	if c.Clients < 1 {
 		return usage("--clients must be at least 1")
 	}
@@ -58,12 +35,12 @@ func (c *submitCommand) runFile(ctx context.Context, std streams, cluster *admin
 	if c.Rate != 0 && !(c.Rate >= 0.001) { // also refuses NaN
 		return usage("--rate must be at least 0.001 commands per second")
 	}
-	layout, err := c.csvLayout(ctx, cl, types)
+	layout, err := c.csvLayout(ctx, types)
 	if err != nil {
 		return err
 	}
-	cluster.Private = c.Private
-	sum, err := bulk.Run(ctx, cluster, bulk.Config{
+	c.cluster.Private = c.Private
+	sum, err := bulk.Run(ctx, c.cluster, bulk.Config{
 		File: c.File, Results: c.Results, From: c.From, Clients: c.Clients, Check: c.Check, KeepGoing: c.KeepGoing, Timeout: c.Timeout,
 		IssuedAt: time.Time(c.Issued), Rate: c.Rate, CSV: layout,
 		Log: std.err, NewMeter: func(total int, what string) bulk.Meter { return newMeter(std.err, total, "commands "+what) },
@@ -87,9 +64,6 @@ func (c *submitCommand) runFile(ctx context.Context, std streams, cluster *admin
 
 // checkJSONFlags refuses the flags that do not apply to a file of JSON objects.
 func (c *submitCommand) checkJSONFlags() error {
-	if flag := c.needsCSV(); flag != "" {
-		return usage("%s requires --csv", flag)
-	}
 	for _, other := range []struct{ flag, value string }{
 		{"kind", c.Kind}, {"id", c.ID}, {"key", c.Key}, {"command", c.Command}, {"json '{...}'", c.JSON.body},
 	} {

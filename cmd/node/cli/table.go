@@ -72,6 +72,9 @@ func (t *table) Flush() error {
 	return t.err
 }
 
+// end is like Flush, for the text that [printResult] checks.
+func (t *table) end() { _ = t.Flush() }
+
 // timeOr formats a time in Unix nanoseconds, or returns the text that stands for 0.
 func timeOr(unixNano int64, none string) string {
 	return cmp.Or(adminclient.FormatTime(unixNano, time.RFC3339), none)

@@ -3,8 +3,8 @@ package cli
 import (
 	"context"
 	"fmt"
+	"io"
 	"os"
-	"strings"
 	"time"
 
 	"writ/actors/client"
@@ -16,10 +16,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// target holds the flags that say how to reach the cluster. If a subcommand embeds it, the subcommand's Run
-// method can take the results of the Provide methods as parameters, and the Kong parser passes them in. These
-// clients do not connect until their first call, so Run can validate its flags first. AfterRun closes the
-// clients.
+// target holds the flags that say how to reach the cluster. A subcommand that embeds it has its clients when it runs.
+// They do not connect until their first call, so it can validate its flags first. AfterRun closes them.
 type target struct {
 	Addr     []string `default:"127.0.0.1:7400" env:"WRIT_ADDR" help:"gRPC addresses of nodes, as host:port. One is enough; give several to fail over."`
 	Token    string   `env:"WRIT_TOKEN" help:"Bearer token, if the cluster requires one."`
@@ -28,6 +26,8 @@ type target struct {
 
 	renewals *credential.Token // nil unless Token is from a file
 	cluster  *adminclient.Cluster
+	admin    nodev1.AdminServiceClient
+	schemas  *adminclient.Schemas
 }
 
 // followToken implements [tokenFollower]. The flag --token overrides the file.
@@ -48,41 +48,31 @@ func (t *target) AfterApply() error {
 	return nil
 }
 
-// ProvideCluster returns the connection to the cluster, from which the other clients are made.
-func (t *target) ProvideCluster(std streams) (*adminclient.Cluster, error) {
-	if t.cluster == nil {
-		getTLS, err := t.followTLS(std.err)
-		if err != nil {
-			return nil, err
-		}
-		if t.Token != "" {
-			if _, err := credential.CleanToken("--token (WRIT_TOKEN, WRIT_TOKEN_FILE)", t.Token); err != nil {
-				return nil, err
-			}
-		}
-		config := adminclient.Config{Addresses: t.Addr, Token: t.Token, Renewals: t.renewals, GetTLS: getTLS, Insecure: t.Insecure, Notices: std.err}
-		if err := config.CheckToken(); err != nil {
-			return nil, usage("%w", err)
-		}
-		t.cluster = adminclient.NewCluster(config)
+// connect implements [connector].
+func (t *target) connect(ctx context.Context, std streams) error {
+	getTLS, err := t.followTLS(std.err)
+	if err != nil {
+		return err
 	}
-	return t.cluster, nil
+	if t.Token != "" {
+		if _, err := credential.CleanToken("--token (WRIT_TOKEN, WRIT_TOKEN_FILE)", t.Token); err != nil {
+			return err
+		}
+	}
+	config := adminclient.Config{Addresses: t.Addr, Token: t.Token, Renewals: t.renewals, GetTLS: getTLS, Insecure: t.Insecure, Notices: std.err}
+	if err := config.CheckToken(); err != nil {
+		return usage("%w", err)
+	}
+	t.cluster = adminclient.NewCluster(config)
+	t.admin, t.schemas = t.cluster.Admin(), t.cluster.Schemas(ctx)
+	return nil
 }
 
-// connected is a subcommand that embeds [target].
-type connected interface {
-	ProvideCluster(std streams) (*adminclient.Cluster, error)
-}
-
-// ProvideAdmin returns the client for admin operations.
-func (*target) ProvideAdmin(c *adminclient.Cluster) nodev1.AdminServiceClient { return c.Admin() }
-
-// ProvideClient returns the client for commands and queries.
-func (*target) ProvideClient(c *adminclient.Cluster) (*client.Client, error) { return c.Client() }
-
-// ProvideSchemas returns the message types of the cluster's kinds.
-func (*target) ProvideSchemas(ctx context.Context, c *adminclient.Cluster) *adminclient.Schemas {
-	return c.Schemas(ctx)
+// connector is a subcommand that embeds [target].
+type connector interface {
+	// connect creates the subcommand's clients.
+	connect(ctx context.Context, std streams) error
+	warnOfToken(ctx context.Context, out io.Writer, permit func(auth.Identity) error)
 }
 
 // AfterRun closes all clients.
@@ -97,24 +87,38 @@ func (t *target) AfterRun() error {
 // tenant.
 type tenantTarget struct {
 	target `embed:""`
-	Tenant *string `placeholder:"TENANT" help:"Act for this tenant instead of the token's own. The token must have permission for it."`
+	Tenant string `placeholder:"TENANT" nonempty:"" help:"Act for this tenant instead of the token's own. The token must have permission for it."`
+
+	client *client.Client // for commands and queries
 }
 
-// ProvideCluster returns the connection to the cluster, set up to act for the tenant in --tenant if that flag
-// is given, and otherwise for the one that the token has at the first call.
-func (t *tenantTarget) ProvideCluster(std streams) (*adminclient.Cluster, error) {
-	if t.Tenant != nil && *t.Tenant == "" { // an empty value probably comes from an unset shell variable
-		return nil, usage("--tenant is empty: name one, or leave it out for the token's own")
+// connect implements [connector]. The clients act for the tenant in --tenant if that flag is given, and otherwise for
+// the one that the token has at the first call.
+func (t *tenantTarget) connect(ctx context.Context, std streams) (err error) {
+	if err := t.target.connect(ctx, std); err != nil {
+		return err
 	}
-	c, err := t.target.ProvideCluster(std)
+	t.cluster.KeepTenant, t.cluster.Tenant = true, t.Tenant
+	t.client, err = t.cluster.Client()
+	return err
+}
+
+// selectEntity narrows a filter's tenant, kind and id to the value of --entity, if that is given. Without a tenant, it
+// takes the token's, because the same id can exist in every tenant.
+func (t *target) selectEntity(ctx context.Context, entity string, tenant, kind, id *string) error {
+	if entity == "" {
+		return nil
+	}
+	ref, err := parseRef("--entity", *tenant, entity)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	c.KeepTenant = true
-	if t.Tenant != nil {
-		c.Tenant = *t.Tenant
+	if *kind != "" && *kind != ref.GetKind() {
+		return usage("--entity %q is not of --kind %q: give one of them", entity, *kind)
 	}
-	return c, nil
+	*kind, *id = ref.GetKind(), ref.GetId()
+	*tenant, err = t.cluster.TenantOr(ctx, *tenant)
+	return err
 }
 
 // noteAssumedTenant says in which tenant a subcommand has found nothing, unless the user has named that tenant. An
@@ -143,8 +147,8 @@ func (t *target) noteEntityTenant(ctx context.Context, named, entity string) {
 }
 
 // doubtTenant points out the tenant if a result is empty: the one that was assumed, or a --tenant that may be misspelled.
-func (t *tenantTarget) doubtTenant(ctx context.Context, std streams, cl *client.Client, kind string, empty bool) {
-	t.doubtNamedTenant(ctx, std, cl, kind, empty)
+func (t *tenantTarget) doubtTenant(ctx context.Context, std streams, kind string, empty bool) {
+	t.doubtNamedTenant(ctx, std, kind, empty)
 	if empty {
 		t.noteAssumedTenant(ctx, t.cluster.Tenant)
 	}
@@ -152,48 +156,45 @@ func (t *tenantTarget) doubtTenant(ctx context.Context, std streams, cl *client.
 
 // doubtNamedTenant warns if a result is empty and --tenant may be misspelled. That is no error, because a tenant
 // exists as soon as it is named.
-func (t *tenantTarget) doubtNamedTenant(ctx context.Context, std streams, cl *client.Client, kind string, empty bool) {
+func (t *tenantTarget) doubtNamedTenant(ctx context.Context, std streams, kind string, empty bool) {
 	t.cluster.Answered()
-	if t.Tenant == nil || !empty {
+	if t.Tenant == "" || !empty {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // the list needs all shards, but the result did not
 	defer cancel()
-	if export.HasNone(ctx, cl, kind) {
-		fmt.Fprintf(std.err, "warning: tenant %q has no entities of kind %s: check its name with \"writ tenants\"\n", *t.Tenant, oneLine(kind))
+	if export.HasNone(ctx, t.client, kind) {
+		fmt.Fprintf(std.err, "warning: tenant %q has no entities of kind %s: check its name with \"writ tenants\"\n", t.Tenant, oneLine(kind))
 	}
 }
 
-// emptyTenantFlag is the flag of the subcommands that work on all of a tenant's entities.
-type emptyTenantFlag struct {
-	AllowEmpty bool `help:"Succeed even if --tenant, or else the token's tenant, has no entities in the cluster to work on."`
+// wholeTenant holds the flags of the subcommands that work on all of a tenant's entities.
+type wholeTenant struct {
+	tenantTarget `embed:""`
+	AllowEmpty   bool `help:"Succeed even if --tenant, or else the token's tenant, has no entities in the cluster to work on."`
 }
 
 // checkTenant fails if the named tenant, or else the token's, has no entities of the kinds. A cluster without tokens has
 // only its default tenant to assume, so that is not checked.
-func (f emptyTenantFlag) checkTenant(ctx context.Context, cluster *adminclient.Cluster, kinds ...string) error {
+func (f *wholeTenant) checkTenant(ctx context.Context, kinds ...string) error {
 	if f.AllowEmpty {
 		return nil
 	}
-	tenant, advice := cluster.Tenant, `check its name with "writ tenants"`
+	tenant, advice := f.cluster.Tenant, `check its name with "writ tenants"`
 	if tenant == "" {
-		if cluster.Token == "" {
+		if f.cluster.Token == "" {
 			return nil
 		}
-		who, err := askSecurity(ctx, cluster, &nodev1.WhoAmIRequest{}, nodev1.SecurityServiceClient.WhoAmI)
+		who, err := f.cluster.WhoAmI(ctx)
 		if err != nil || who.GetOpen() {
 			return err
 		}
 		tenant, advice = who.GetTenant(), `it is the token's own; give --tenant with one that "writ tenants" lists`
 	}
-	cl, err := cluster.Client()
-	if err != nil {
-		return err
-	}
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
 	for _, kind := range kinds {
-		if !export.HasNone(ctx, cl, kind) {
+		if !export.HasNone(ctx, f.client, kind) {
 			return nil
 		}
 	}
@@ -231,9 +232,7 @@ func (f entityFlag) split(kind, id *string) error {
 	if *kind != "" || *id != "" {
 		return usage("give either --entity, or --kind and --id")
 	}
-	*kind, *id, _ = strings.Cut(*f.Entity, "/")
-	if *kind == "" || *id == "" {
-		return usage("--entity %q: write it as KIND/ID, e.g. account/alice", *f.Entity)
-	}
-	return nil
+	ref, err := parseRef("--entity", "", *f.Entity)
+	*kind, *id = ref.GetKind(), ref.GetId()
+	return err
 }

@@ -35,38 +35,27 @@ type timersListCommand struct {
 	JSON     bool    `name:"json" help:"Print one JSON object per line."`
 }
 
-func (c *timersListCommand) request(ctx context.Context, cluster *adminclient.Cluster) (*nodev1.ListTimersRequest, error) {
-	req := &nodev1.ListTimersRequest{Tenant: c.Tenant, Kind: c.Kind, LateOnly: c.Late, ParkedOnly: c.Parked || c.Problems, AllProblems: c.Problems && !c.Parked, Limit: c.Limit, WithoutSagas: true}
-	if c.Entity == "" {
-		return req, nil
-	}
-	ref, err := parseEntity(c.Tenant, c.Kind, c.Entity)
-	if err != nil {
-		return nil, err
-	}
-	req.Kind, req.Id = ref.GetKind(), ref.GetId()
-	req.Tenant, err = cluster.TenantOr(ctx, ref.GetTenant())
-	return req, err
-}
-
 // Run implements the subcommand. It lists the timers of each shard in the order of their due times.
-func (c *timersListCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
-	req, err := c.request(ctx, c.cluster)
-	if err != nil {
+func (c *timersListCommand) Run(ctx context.Context, std streams) error {
+	req := &nodev1.ListTimersRequest{
+		Tenant: c.Tenant, Kind: c.Kind, LateOnly: c.Late, ParkedOnly: c.Parked || c.Problems, AllProblems: c.Problems && !c.Parked,
+		Limit: c.Limit, WithoutSagas: true,
+	}
+	if err := c.selectEntity(ctx, c.Entity, &req.Tenant, &req.Kind, &req.Id); err != nil {
 		return err
 	}
-	shards, err := adminclient.ShardMap(ctx, admin)
+	shards, err := adminclient.ShardMap(ctx, c.admin)
 	if err != nil {
 		return err
 	}
 	table := newListing(std.out, c.JSON, "SHARD", "TENANT", "ENTITY", "TIMER", "DUE", "LATE", "DOES", "EVERY", "STATUS", "FAILURES", "REASON")
 	found := false
-	if err := adminclient.EachShard(ctx, admin, func(shard uint32) error {
+	if err := adminclient.EachShard(ctx, c.admin, func(shard uint32) error {
 		if c.Shard != nil && !shards.Tree().Covers(*c.Shard, shard) {
 			return nil
 		}
 		req.Shard = shard
-		timers, err := adminclient.Timers(ctx, admin, req)
+		timers, err := adminclient.Timers(ctx, c.admin, req)
 		for i := 0; i < len(timers) && err == nil; i++ {
 			t := timers[i]
 			table.item(t, append([]any{shard, t.GetEntity().GetTenant(), nameOf(t.GetEntity()), t.GetName()}, timerColumns(t)...)...)
@@ -78,7 +67,7 @@ func (c *timersListCommand) Run(ctx context.Context, std streams, admin nodev1.A
 	}
 	if !found {
 		c.noteEntityTenant(ctx, c.Tenant, c.Entity)
-		if err := adminclient.CheckKinds(ctx, admin, req.GetKind()); err != nil {
+		if err := adminclient.CheckKinds(ctx, c.admin, req.GetKind()); err != nil {
 			return err
 		}
 	}

@@ -114,7 +114,7 @@ func testOperateTimers(t *testing.T) {
 	writ("timers cancel --entity plan/a --name newer --dry-run").says(t, 0, `would cancel timer "newer" of plan/a`)
 	writ("timers retry --all --dry-run").says(t, 0, "would retry 1 timer")
 	writ("timers cancel --entity plan/a --name newer --dry-run --json").says(t, 0, `"newer"`)
-	writ("timers cancel --entity plan/a --name=").says(t, 2, "must not be empty")
+	writ("timers cancel --entity plan/a --name=").says(t, 2, "--name is empty")
 	writ("timers cancel --entity plan/a --name newer").says(t, 0, "is cancelled")
 	writ("timers retry --all").says(t, 0, "Retrying 1 timer.")
 	writ("timers fire --entity plan/a --name monthly").says(t, 0)

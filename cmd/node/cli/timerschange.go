@@ -20,15 +20,12 @@ type timerChange struct {
 type oneTimerCommand struct {
 	timerChange `embed:""`
 	Tenant      string `help:"Tenant of the entity. Default: the token's own."`
-	Entity      string `required:"" placeholder:"KIND/ID" help:"The timer's entity."`
-	Name        string `required:"" help:"The timer's name, as \"writ timers list\" prints it."`
+	Entity      string `required:"" placeholder:"KIND/ID" nonempty:"" help:"The timer's entity."`
+	Name        string `required:"" nonempty:"" help:"The timer's name, as \"writ timers list\" prints it."`
 }
 
-func (c *oneTimerCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
-	if c.Entity == "" || c.Name == "" { // an empty value probably comes from an unset shell variable
-		return nil, usage("--entity and --name must not be empty")
-	}
-	return c.apply(ctx, std, admin, timersListCommand{Tenant: c.Tenant, Entity: c.Entity}, c.Name)
+func (c *oneTimerCommand) change(ctx context.Context, std streams) (any, error) {
+	return c.apply(ctx, std, &nodev1.ListTimersRequest{Tenant: c.Tenant}, c.Entity, c.Name)
 }
 
 // manyTimersCommand retries parked timers, or resets those that a wrong clock has scheduled too far in the future.
@@ -41,36 +38,36 @@ type manyTimersCommand struct {
 	All         bool   `help:"All timers that are ${which}."`
 }
 
-func (c *manyTimersCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
+func (c *manyTimersCommand) change(ctx context.Context, std streams) (any, error) {
 	if c.All == (c.Entity != "" || c.Kind != "") {
 		return nil, usage("say which timers to %s: --entity KIND/ID, --kind KIND or --all", c.action)
 	}
-	list := timersListCommand{Tenant: c.Tenant, Entity: c.Entity, Kind: c.Kind}
+	req := &nodev1.ListTimersRequest{Tenant: c.Tenant, Kind: c.Kind}
 	if c.Entity == "" || c.Name == "" {
-		list.Parked, list.Problems = c.action == "retry", c.action == "reset"
+		req.ParkedOnly, req.AllProblems = true, c.action == "reset"
 	}
-	return c.apply(ctx, std, admin, list, c.Name)
+	return c.apply(ctx, std, req, c.Entity, c.Name)
 }
 
-// apply changes the timers that list selects, or previews that. If name is not empty, it takes only the timers with
-// that name.
-func (c *timerChange) apply(ctx context.Context, std streams, admin nodev1.AdminServiceClient, list timersListCommand, name string) (any, error) {
-	req, err := list.request(ctx, c.cluster)
-	if err != nil {
+// apply changes the timers that a request lists, or previews that. Unless they are empty, it takes only the timers of the
+// entity, and with the name.
+func (c *timerChange) apply(ctx context.Context, std streams, req *nodev1.ListTimersRequest, entity, name string) (any, error) {
+	namedTenant := req.GetTenant()
+	if err := c.selectEntity(ctx, entity, &req.Tenant, &req.Kind, &req.Id); err != nil {
 		return nil, err
 	}
-	single := list.Entity != "" && name != "" && c.action != "retry"
+	single := entity != "" && name != "" && c.action != "retry"
 	req.WithoutSagas = !single // a node says what to do instead of changing a saga's timer
 	action := nodev1.ChangeTimerRequest_Action(nodev1.ChangeTimerRequest_Action_value[strings.ToUpper(c.action)])
-	plan, unlisted := adminclient.PlanTimers(ctx, admin, action, req, name)
+	plan, unlisted := adminclient.PlanTimers(ctx, c.admin, action, req, name)
 	if len(plan.Items) == 0 && unlisted == nil {
-		c.noteEntityTenant(ctx, list.Tenant, list.Entity)
+		c.noteEntityTenant(ctx, namedTenant, entity)
 		if !req.GetParkedOnly() {
-			return nil, fmt.Errorf(`%s has no timer %q: see "writ timers list --entity"`, oneLine(list.Entity), name)
+			return nil, fmt.Errorf(`%s has no timer %q: see "writ timers list --entity"`, oneLine(entity), name)
 		}
-		unlisted = adminclient.CheckKinds(ctx, admin, req.GetKind())
+		unlisted = adminclient.CheckKinds(ctx, c.admin, req.GetKind())
 	}
-	plan.Run(ctx, c.DryRun)
+	plan.Run(ctx, c.preview)
 	passed, err := plan.Results()
 	if err = errors.Join(err, unlisted); err != nil && len(passed) == 0 {
 		return nil, err
@@ -78,16 +75,16 @@ func (c *timerChange) apply(ctx context.Context, std streams, admin nodev1.Admin
 	var changed jsonLines
 	for _, item := range passed {
 		changed = append(changed, item.Timer)
-		if c.DryRun {
+		if c.preview {
 			fmt.Fprintf(std.out, "would %s %s, due %s\n", c.action, oneLine(item.Name), timerColumns(item.Timer)[0])
 		}
 	}
 	switch {
-	case c.DryRun:
+	case c.preview:
 		fmt.Fprintf(std.out, "would %s %s\n", c.action, count(len(changed), "timer"))
 	case single:
 		done := map[string]string{"fire": "fires now", "cancel": "is cancelled", "reset": "is reset to its next occurrence"}
-		fmt.Fprintf(std.out, "Timer %q of %s %s.\n", name, oneLine(list.Entity), done[c.action])
+		fmt.Fprintf(std.out, "Timer %q of %s %s.\n", name, oneLine(entity), done[c.action])
 	default:
 		fmt.Fprintf(std.out, "%s %s.\n", map[string]string{"retry": "Retrying", "reset": "Reset"}[c.action], count(len(changed), "timer"))
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -107,7 +108,7 @@ func AuditWithProgress(
 		return nil, err
 	}
 	progress("counting the calls to sinks", 0, 0)
-	callsBefore, err := patiently(ctx, p, admin, countCalls)
+	callsBefore, err := patiently(ctx, p, admin, CountCalls)
 	if err != nil {
 		return nil, err
 	}
@@ -136,7 +137,7 @@ func AuditWithProgress(
 		return nil, err
 	}
 	progress("counting the calls to sinks again", 0, 0)
-	calls, err := patiently(ctx, p, admin, countCalls)
+	calls, err := patiently(ctx, p, admin, CountCalls)
 	if err != nil {
 		return nil, err
 	}
@@ -257,9 +258,9 @@ func AwaitDelivery(ctx context.Context, admin nodev1.AdminServiceClient, wait ti
 		if err != nil {
 			return 0, err
 		}
-		if pending, err := anyPending(ctx, admin); err != nil {
+		if pending, err := countPending(ctx, admin, 1); err != nil {
 			return 0, err
-		} else if pending {
+		} else if pending > 0 {
 			return wait, nil
 		}
 		after, err := countEvents(ctx, admin)
@@ -283,36 +284,27 @@ func awaitEqualTotals(ctx context.Context, admin nodev1.AdminServiceClient, wait
 	})
 }
 
-// anyPending reports whether PendingEvents would find any. It stops at the first, because a sink that is down
-// can have millions of lanes.
-func anyPending(ctx context.Context, admin nodev1.AdminServiceClient) (pending bool, _ error) {
+// PendingEvents counts the unacknowledged events in all lanes that are neither parked nor paused.
+func PendingEvents(ctx context.Context, admin nodev1.AdminServiceClient) (uint64, error) {
+	return countPending(ctx, admin, math.MaxUint64)
+}
+
+// countPending is like [PendingEvents], but stops once it has found enough, because a sink that is down can have millions
+// of lanes.
+func countPending(ctx context.Context, admin nodev1.AdminServiceClient, enough uint64) (pending uint64, _ error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	err := EachLane(ctx, admin, &nodev1.ListLanesRequest{}, func(l Lane) error {
-		pending = pendingIn(l) > 0
-		if pending {
-			return context.Canceled
+		if l.Info.GetLane().GetStatus() == recordv1.Lane_ACTIVE {
+			pending += l.Waiting()
+		}
+		if pending >= enough {
+			return errEnough
 		}
 		return nil
 	})
-	if pending {
-		return true, nil
+	if pending >= enough {
+		return pending, nil
 	}
-	return false, err
-}
-
-func pendingIn(l Lane) uint64 {
-	if lane := l.Info.GetLane(); lane.GetStatus() == recordv1.Lane_ACTIVE {
-		return lane.GetNumbered() - lane.GetConfirmed()
-	}
-	return 0
-}
-
-// PendingEvents counts the unacknowledged events in all lanes that are neither parked nor paused.
-func PendingEvents(ctx context.Context, admin nodev1.AdminServiceClient) (pending uint64, _ error) {
-	err := EachLane(ctx, admin, &nodev1.ListLanesRequest{}, func(l Lane) error {
-		pending += pendingIn(l)
-		return nil
-	})
 	return pending, err
 }

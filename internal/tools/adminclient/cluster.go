@@ -196,9 +196,14 @@ func Ask[Service, Req, Res any](ctx context.Context, c *Cluster, service func(gr
 	return res, conn.Close()
 }
 
+// WhoAmI asks a node about the caller's token.
+func (c *Cluster) WhoAmI(ctx context.Context) (*nodev1.WhoAmIResponse, error) {
+	return Ask(ctx, c, nodev1.NewSecurityServiceClient, nodev1.SecurityServiceClient.WhoAmI, &nodev1.WhoAmIRequest{})
+}
+
 // Identity returns what the caller's token may do.
 func (c *Cluster) Identity(ctx context.Context) (auth.Identity, error) {
-	who, err := Ask(ctx, c, nodev1.NewSecurityServiceClient, nodev1.SecurityServiceClient.WhoAmI, &nodev1.WhoAmIRequest{})
+	who, err := c.WhoAmI(ctx)
 	return auth.Described(who), err
 }
 

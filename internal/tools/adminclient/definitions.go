@@ -96,14 +96,18 @@ func DefinitionState(info *nodev1.DefinitionInfo, lanes Survey) string {
 	} else if len(info.GetProblems()) > 0 {
 		words = append(words, "not ready")
 	}
-	for _, g := range lanes.Groups() {
-		switch {
-		case g.Destination != info.GetName():
-		case g.State == Unknown:
-			words = append(words, lanes.atLeast()+count(g.Lanes, "call")+" unknown")
-		case g.State != Waiting:
-			words = append(words, lanes.atLeast()+count(g.Lanes, "lane")+" "+string(g.State))
+	blocked := map[State]int{}
+	for _, l := range lanes.Lanes {
+		if l.Info.GetDestination().GetKind() == info.GetName() && l.State() != Waiting {
+			blocked[l.State()]++
 		}
+	}
+	for _, state := range slices.SortedFunc(maps.Keys(blocked), State.compare) {
+		noun := "lane"
+		if state == Unknown {
+			noun = "call"
+		}
+		words = append(words, lanes.atLeast()+count(blocked[state], noun)+" "+string(state))
 	}
 	if len(lanes.Missed) > 0 || lanes.Cut && len(words) == 0 {
 		words = append(words, "not all lanes were read")
@@ -115,8 +119,7 @@ func DefinitionState(info *nodev1.DefinitionInfo, lanes Survey) string {
 func PlanDefinitions(admin nodev1.AdminServiceClient, req *nodev1.ChangeDefinitionsRequest) *Plan {
 	item := &Item{Name: strings.Join(req.GetResume(), " ")}
 	item.send = func(ctx context.Context, dryRun bool) (err error) {
-		req.DryRun = dryRun
-		item.Definition, err = admin.ChangeDefinitions(ctx, req)
+		item.Definition, err = PlanRequest(admin.ChangeDefinitions, req).Run(ctx, dryRun)
 		return err
 	}
 	p := &Plan{Items: []*Item{item}, Permissions: []auth.Permission{auth.ManageDefinitions}, DryRuns: true}

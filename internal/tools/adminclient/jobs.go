@@ -1,10 +1,13 @@
 package adminclient
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
@@ -44,23 +47,27 @@ func (c jobsConn) Invoke(ctx context.Context, method string, req, reply any, opt
 	return err
 }
 
-// Start creates a job, or returns the existing one with the same name and specification.
-func (j Jobs) Start(ctx context.Context, req *nodev1.StartJobRequest) (*nodev1.Job, error) {
-	res, inDoubt, err := changeJobs(ctx, func(ctx context.Context) (*nodev1.StartJobResponse, error) {
-		return j.service.StartJob(ctx, req)
-	})
-	if err != nil && inDoubt { // an earlier attempt may have started the job, whatever the last error says
-		return nil, WithText(ErrUnknown, fmt.Sprintf("the job may have started: repeat the request with the name %s (%s)",
-			req.GetSpec().GetName(), status.Convert(err).Message()))
+// PlanStart plans to create a job, and gives the specification a random name if it has none. If a job has the same name
+// and specification, the result is that job. A dry run is a job too, which stores nothing.
+func (j Jobs) PlanStart(spec *nodev1.JobSpec, rate uint32) Operation[*nodev1.Job] {
+	req := &nodev1.StartJobRequest{Spec: spec, Rate: rate, GeneratedName: spec.GetName() == ""}
+	spec.Name = cmp.Or(spec.GetName(), "job-"+strings.ToLower(rand.Text()[:10]))
+	return func(ctx context.Context, dryRun bool) (*nodev1.Job, error) {
+		spec.DryRun = dryRun
+		res, inDoubt, err := callJobs(ctx, j.service.StartJob, req)
+		if err != nil && inDoubt { // an earlier attempt may have started the job, whatever the last error says
+			return nil, WithText(ErrUnknown, fmt.Sprintf("the job may have started: repeat the request with the name %s (%s)",
+				spec.GetName(), status.Convert(err).Message()))
+		}
+		return res.GetJob(), err
 	}
-	return res.GetJob(), err
 }
 
 // PlanChange plans to pause, resume, cancel, retry or forget a job, or to change its rate. A dry run returns the job as it is.
 func (j Jobs) PlanChange(req *nodev1.ChangeJobRequest) Operation[*nodev1.Job] {
 	return func(ctx context.Context, dryRun bool) (*nodev1.Job, error) {
 		if !dryRun {
-			res, inDoubt, err := changeJobs(ctx, func(ctx context.Context) (*nodev1.ChangeJobResponse, error) { return j.service.ChangeJob(ctx, req) })
+			res, inDoubt, err := callJobs(ctx, j.service.ChangeJob, req)
 			return res.GetJob(), withDoubt(err, inDoubt)
 		}
 		job, err := j.Get(ctx, req.GetTenant(), req.GetName())
@@ -73,9 +80,7 @@ func (j Jobs) PlanChange(req *nodev1.ChangeJobRequest) Operation[*nodev1.Job] {
 
 // Get returns one job with its problems.
 func (j Jobs) Get(ctx context.Context, tenant, name string) (*nodev1.Job, error) {
-	res, err := retryJobCall(ctx, func(ctx context.Context) (*nodev1.GetJobResponse, error) {
-		return j.service.GetJob(ctx, &nodev1.GetJobRequest{Tenant: tenant, Name: name})
-	})
+	res, _, err := callJobs(ctx, j.service.GetJob, &nodev1.GetJobRequest{Tenant: tenant, Name: name})
 	return res.GetJob(), err
 }
 
@@ -83,7 +88,7 @@ func (j Jobs) Get(ctx context.Context, tenant, name string) (*nodev1.Job, error)
 func (j Jobs) List(ctx context.Context) (*nodev1.ListJobsResponse, error) {
 	all := &nodev1.ListJobsResponse{}
 	for req := new(nodev1.ListJobsRequest); ; {
-		page, err := retryJobCall(ctx, func(ctx context.Context) (*nodev1.ListJobsResponse, error) { return j.service.ListJobs(ctx, req) })
+		page, _, err := callJobs(ctx, j.service.ListJobs, req)
 		if err != nil {
 			return nil, err
 		}
@@ -101,9 +106,7 @@ func (j Jobs) List(ctx context.Context) (*nodev1.ListJobsResponse, error) {
 // Failures calls yield for each entity whose outcome in a job is failed or unknown.
 func (j Jobs) Failures(ctx context.Context, tenant, name string, yield func(*nodev1.JobProblem) error) error {
 	for req := (&nodev1.ListJobFailuresRequest{Tenant: tenant, Name: name}); ; {
-		page, err := retryJobCall(ctx, func(ctx context.Context) (*nodev1.ListJobFailuresResponse, error) {
-			return j.service.ListJobFailures(ctx, req)
-		})
+		page, _, err := callJobs(ctx, j.service.ListJobFailures, req)
 		for _, p := range page.GetFailures() {
 			if err := yield(p); err != nil {
 				return err
@@ -114,13 +117,6 @@ func (j Jobs) Failures(ctx context.Context, tenant, name string, yield func(*nod
 			return err
 		}
 	}
-}
-
-// RemoveTenant starts the job that deletes a tenant's entities, or returns the one that is running.
-func (j Jobs) RemoveTenant(ctx context.Context, req *nodev1.RemoveTenantRequest) (*nodev1.Job, error) {
-	// No timeout, because a cluster that cannot store such a job deletes the entities within the call.
-	res, inDoubt, err := changeJobs(ctx, func(context.Context) (*nodev1.RemoveTenantResponse, error) { return j.service.RemoveTenant(ctx, req) })
-	return res.GetJob(), withDoubt(err, inDoubt && !req.GetDryRun())
 }
 
 // Follow reports a job's progress until the job has ended or is paused, and returns its last known state.
@@ -145,26 +141,23 @@ func JobHandled(job *nodev1.Job) uint64 {
 	return c.GetExecuted() + c.GetSkipped() + c.GetRejected() + c.GetFailed() + c.GetUnknown()
 }
 
-// changeJobs is like retryJobCall, and also reports whether a failed attempt may have taken effect.
-func changeJobs[Res any](ctx context.Context, call func(context.Context) (*Res, error)) (res *Res, inDoubt bool, err error) {
-	res, err = retryJobCall(ctx, func(ctx context.Context) (*Res, error) {
-		res, err := call(ctx)
-		inDoubt = inDoubt || jobCallMayPass(err) || status.Code(err) == codes.Canceled
-		return res, err
-	})
-	return res, inDoubt, err
-}
-
-func retryJobCall[Res any](ctx context.Context, call func(context.Context) (*Res, error)) (*Res, error) {
-	return backoff.Retry(ctx, func() (*Res, error) {
+// callJobs repeats a call to the job service while it may yet pass. It also reports whether a failed attempt may have
+// reached the service.
+func callJobs[Req, Res any](ctx context.Context, send func(context.Context, *Req, ...grpc.CallOption) (*Res, error), req *Req) (res *Res, inDoubt bool, err error) {
+	res, err = backoff.Retry(ctx, func() (*Res, error) {
 		attempt, cancel := context.WithTimeout(ctx, jobTimeout)
 		defer cancel()
-		res, err := call(attempt)
+		if _, scans := any(req).(*nodev1.RemoveTenantRequest); scans { // it first counts the tenant's entities
+			attempt = ctx
+		}
+		res, err := send(attempt, req)
+		inDoubt = inDoubt || jobCallMayPass(err) || status.Code(err) == codes.Canceled
 		if err != nil && !jobCallMayPass(err) {
 			err = backoff.Permanent(err)
 		}
 		return res, err
 	}, backoff.WithBackOff(backoff.NewConstantBackOff(jobPoll)), backoff.WithMaxElapsedTime(jobPatience))
+	return res, inDoubt, err
 }
 
 // jobCallMayPass reports whether err is transient or leaves the call's outcome unknown, so that the call

@@ -51,8 +51,10 @@ const (
 	Confirmed State = "confirmed"
 )
 
-func (s State) rank() int {
-	return slices.Index([]State{Unknown, Parked, Paused, Delayed, Waiting, Confirmed}, s)
+// compare puts the more serious state first.
+func (s State) compare(other State) int {
+	order := []State{Unknown, Parked, Paused, Delayed, Waiting, Confirmed}
+	return slices.Index(order, s) - slices.Index(order, other)
 }
 
 // StateOf returns the state of a lane. delay is the transient error that holds it up, if any.
@@ -232,15 +234,10 @@ func SkippedFirst(ctx context.Context, admin nodev1.AdminServiceClient, l Lane) 
 		return "", nil
 	}
 	res, err := showLane(ctx, admin, l)
-	if err != nil {
-		return "", err
+	if rows := res.GetRows(); len(rows) > 0 && rows[0].GetEvent() == nil {
+		return skippedNote(lane, rows[0].GetLaneSequence()), nil
 	}
-	for _, row := range res.GetRows() {
-		if row.GetEvent() == nil {
-			return skippedNote(lane, row.GetLaneSequence()), nil
-		}
-	}
-	return "", nil
+	return "", err
 }
 
 func skippedNote(lane *recordv1.Lane, position uint64) string {

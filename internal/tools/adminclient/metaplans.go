@@ -18,9 +18,9 @@ import (
 	"writ/sharding/cluster"
 )
 
-// planRequest plans a change of the meta state that is one request. Such a request cannot ask for a dry run, so that calls
-// preview with a copy of that state.
-func planRequest[Req, Res any](c *Cluster, method func(nodev1.AdminServiceClient, context.Context, *Req, ...grpc.CallOption) (*Res, error),
+// planMetaChange plans a change of the meta state whose request cannot ask for a dry run. A dry run calls preview with a
+// copy of that state instead.
+func planMetaChange[Req, Res any](c *Cluster, method func(nodev1.AdminServiceClient, context.Context, *Req, ...grpc.CallOption) (*Res, error),
 	req *Req, preview func(*nodev1.MetaState) (*Res, error),
 ) Operation[*Res] {
 	return func(ctx context.Context, dryRun bool) (*Res, error) {
@@ -35,9 +35,23 @@ func planRequest[Req, Res any](c *Cluster, method func(nodev1.AdminServiceClient
 	}
 }
 
+// PlanInit plans to form a new cluster. It waits for the given time while nodes are missing, which is normal just after
+// their start.
+func (c *Cluster) PlanInit(wait time.Duration) Operation[*nodev1.InitResponse] {
+	admin := nodev1.NewAdminServiceClient(c.Conn(AnswersStatus)) // the usual connection waits for a node that knows the shards
+	return func(ctx context.Context, dryRun bool) (*nodev1.InitResponse, error) {
+		for end := time.Now().Add(wait); ; {
+			res, err := admin.Init(ctx, &nodev1.InitRequest{DryRun: dryRun})
+			if err == nil || isFinal(err) || time.Now().After(end) || !syncutil.Sleep(ctx, connectBackoff) {
+				return res, err
+			}
+		}
+	}
+}
+
 // PlanUpgrade plans to raise the active format.
 func (c *Cluster) PlanUpgrade() Operation[*nodev1.UpgradeResponse] {
-	return planRequest(c, nodev1.AdminServiceClient.Upgrade, &nodev1.UpgradeRequest{}, func(s *nodev1.MetaState) (*nodev1.UpgradeResponse, error) {
+	return planMetaChange(c, nodev1.AdminServiceClient.Upgrade, &nodev1.UpgradeRequest{}, func(s *nodev1.MetaState) (*nodev1.UpgradeResponse, error) {
 		from, to, err := cluster.PreviewUpgrade(s)
 		return &nodev1.UpgradeResponse{From: from, To: to}, err
 	})
@@ -45,7 +59,7 @@ func (c *Cluster) PlanUpgrade() Operation[*nodev1.UpgradeResponse] {
 
 // PlanContract plans a change of the contract. A dry run leaves out the windows of kinds, which only the nodes know.
 func (c *Cluster) PlanContract(req *nodev1.SetContractRequest) Operation[*nodev1.SetContractResponse] {
-	return planRequest(c, nodev1.AdminServiceClient.SetContract, req, func(s *nodev1.MetaState) (*nodev1.SetContractResponse, error) {
+	return planMetaChange(c, nodev1.AdminServiceClient.SetContract, req, func(s *nodev1.MetaState) (*nodev1.SetContractResponse, error) {
 		next := cmp.Or(s.GetContract(), &nodev1.Contract{})
 		guarantee.Amend(next, req)
 		noKinds, err := model.NewRegistry()
@@ -58,7 +72,7 @@ func (c *Cluster) PlanContract(req *nodev1.SetContractRequest) Operation[*nodev1
 
 // PlanSplitSettings plans to cancel the splits, or to configure automatic ones.
 func (c *Cluster) PlanSplitSettings(req *nodev1.SplitRequest) Operation[*nodev1.SplitResponse] {
-	return planRequest(c, nodev1.AdminServiceClient.Split, req, func(s *nodev1.MetaState) (*nodev1.SplitResponse, error) {
+	return planMetaChange(c, nodev1.AdminServiceClient.Split, req, func(s *nodev1.MetaState) (*nodev1.SplitResponse, error) {
 		res, _, err := cluster.PreviewSplit(s, req)
 		return res, err
 	})
@@ -66,7 +80,7 @@ func (c *Cluster) PlanSplitSettings(req *nodev1.SplitRequest) Operation[*nodev1.
 
 // PlanStage plans to make a restored cluster a staging cluster.
 func (c *Cluster) PlanStage() Operation[*nodev1.StageResponse] {
-	return planRequest(c, nodev1.AdminServiceClient.Stage, &nodev1.StageRequest{}, func(s *nodev1.MetaState) (*nodev1.StageResponse, error) {
+	return planMetaChange(c, nodev1.AdminServiceClient.Stage, &nodev1.StageRequest{}, func(s *nodev1.MetaState) (*nodev1.StageResponse, error) {
 		return &nodev1.StageResponse{}, restore.Stage(s)
 	})
 }
@@ -90,5 +104,5 @@ func (c *Cluster) PlanResume(req *nodev1.ResumeRequest, wait time.Duration) Oper
 		}
 		return res, err
 	}
-	return planRequest(c, resume, req, func(s *nodev1.MetaState) (*nodev1.ResumeResponse, error) { return restore.Resume(s, req, time.Now()) })
+	return planMetaChange(c, resume, req, func(s *nodev1.MetaState) (*nodev1.ResumeResponse, error) { return restore.Resume(s, req, time.Now()) })
 }

@@ -30,35 +30,27 @@ func LeadsOf(s *nodev1.StatusResponse, node string) int {
 // DrainLeft counts the shards that a node's drain is still waiting for. It also returns an error if the drain
 // cannot finish until other nodes are back.
 func DrainLeft(s *nodev1.StatusResponse, node string) (left int, blocked error) {
-	down := func(name string) bool {
-		return slices.ContainsFunc(s.GetMembers(), func(m *nodev1.MemberStatus) bool { return m.GetName() == name && !m.GetAlive() })
-	}
+	up := func(name string) bool { return MemberOf(s, name) == nil || MemberOf(s, name).GetAlive() } // unless it is known to be down
 	inactive := func(name string) bool { return s.GetMeta().GetNodes()[name].GetState() != nodev1.NodeEntry_ACTIVE }
 	left = LeadsOf(s, node)
 	for _, p := range s.GetMeta().GetShards() {
-		var holders, lost []string
-		for _, r := range p.GetReplicas() {
-			holders = append(holders, r.GetNode())
-			if down(r.GetNode()) {
-				lost = append(lost, r.GetNode())
-			}
-		}
-		successors := slices.DeleteFunc(slices.Clone(holders), inactive)
+		lost := slices.DeleteFunc(PlacedOn(p), up)
+		successors := slices.DeleteFunc(PlacedOn(p), inactive)
 		// If none of the shard's replicas is on an active node, any active node can take over by getting a
 		// new replica.
 		if len(successors) == 0 {
 			successors = slices.DeleteFunc(slices.Sorted(maps.Keys(s.GetMeta().GetNodes())), inactive)
 		}
 		leader := ShardOf(s, p.GetShard()).GetLeader()
-		noMajority := leader == "" && len(lost) > 0 && 2*len(lost) >= len(holders)
+		noMajority := leader == "" && len(lost) > 0 && 2*len(lost) >= len(p.GetReplicas())
 		switch {
-		case noMajority && !placedOn(p, node):
+		case noMajority && !isPlacedOn(p, node):
 			left--
 		case noMajority:
 			blocked = fmt.Errorf("shard %d has no leader, because too many of its replicas are down (%s)", p.GetShard(), strings.Join(lost, ", "))
-		case leader != "" && leader != node && placedOn(p, node) && mayTransfer(ShardOf(s, p.GetShard()), s.GetMeta()):
+		case leader != "" && leader != node && isPlacedOn(p, node) && mayTransfer(ShardOf(s, p.GetShard()), s.GetMeta()):
 			left++
-		case leader == node && len(successors) > 0 && !slices.ContainsFunc(successors, func(name string) bool { return !down(name) }):
+		case leader == node && len(successors) > 0 && !slices.ContainsFunc(successors, up):
 			blocked = fmt.Errorf("every active node that could lead shard %d is down (%s)", p.GetShard(), strings.Join(successors, ", "))
 		}
 	}
@@ -81,7 +73,7 @@ func mayTransfer(shard *nodev1.ShardStatus, meta *nodev1.MetaState) bool {
 func HoldsOf(s *nodev1.StatusResponse, node string) int {
 	n := 0
 	for _, p := range s.GetMeta().GetShards() {
-		if sh := ShardOf(s, p.GetShard()); placedOn(p, node) || !sh.GetByLeader() || mayBeIn(sh.GetVoters(), sh.GetLearners(), node) {
+		if sh := ShardOf(s, p.GetShard()); isPlacedOn(p, node) || !sh.GetByLeader() || mayBeIn(sh.GetVoters(), sh.GetLearners(), node) {
 			n++
 		}
 	}
@@ -93,17 +85,24 @@ func HoldsOf(s *nodev1.StatusResponse, node string) int {
 
 // IsGone reports whether a node is removed and down, and not known to be in any group.
 func IsGone(s *nodev1.StatusResponse, node string) bool {
-	alive := func(m *nodev1.MemberStatus) bool { return m.GetName() == node && m.GetAlive() }
 	holds := func(p *nodev1.ShardPlacement) bool {
 		sh := ShardOf(s, p.GetShard())
-		return placedOn(p, node) || slices.Contains(slices.Concat(sh.GetVoters(), sh.GetLearners()), node)
+		return isPlacedOn(p, node) || slices.Contains(slices.Concat(sh.GetVoters(), sh.GetLearners()), node)
 	}
-	return s.GetMeta().GetNodes()[node].GetState() == nodev1.NodeEntry_REMOVED && !slices.ContainsFunc(s.GetMembers(), alive) &&
+	return s.GetMeta().GetNodes()[node].GetState() == nodev1.NodeEntry_REMOVED && !MemberOf(s, node).GetAlive() &&
 		!slices.ContainsFunc(s.GetMeta().GetShards(), holds) && !slices.Contains(slices.Concat(s.GetMetaVoters(), s.GetMetaLearners()), node)
 }
 
-func placedOn(p *nodev1.ShardPlacement, node string) bool {
-	return slices.ContainsFunc(p.GetReplicas(), func(r *nodev1.ReplicaPlacement) bool { return r.GetNode() == node })
+// PlacedOn returns the nodes on which a shard's replicas are placed.
+func PlacedOn(p *nodev1.ShardPlacement) (nodes []string) {
+	for _, r := range p.GetReplicas() {
+		nodes = append(nodes, r.GetNode())
+	}
+	return nodes
+}
+
+func isPlacedOn(p *nodev1.ShardPlacement, node string) bool {
+	return slices.Contains(PlacedOn(p), node)
 }
 
 // mayBeIn reports whether a node is, or may be, in a group. An empty list of voters means unknown.
@@ -113,10 +112,18 @@ func mayBeIn(voters, learners []string, node string) bool {
 
 // ShardOf returns the status of one shard, or nil.
 func ShardOf(s *nodev1.StatusResponse, shard uint32) *nodev1.ShardStatus {
-	for _, sh := range s.GetShards() {
-		if sh.GetShard() == shard {
-			return sh
-		}
+	return find(s.GetShards(), func(sh *nodev1.ShardStatus) bool { return sh.GetShard() == shard })
+}
+
+// MemberOf returns what gossip says about a node, or nil.
+func MemberOf(s *nodev1.StatusResponse, node string) *nodev1.MemberStatus {
+	return find(s.GetMembers(), func(m *nodev1.MemberStatus) bool { return m.GetName() == node })
+}
+
+// find returns the first element that matches, or nil.
+func find[T any](list []*T, matches func(*T) bool) *T {
+	if i := slices.IndexFunc(list, matches); i >= 0 {
+		return list[i]
 	}
 	return nil
 }
@@ -141,16 +148,11 @@ type Move struct {
 // Planned reports whether the placement still assigns the replica or the leadership to the move's target. For
 // a replica, the placement must also no longer list the node that it moves from.
 func (c Move) Planned(s *nodev1.StatusResponse) bool {
-	for _, p := range s.GetMeta().GetShards() {
-		if p.GetShard() != c.Shard {
-			continue
-		}
-		if c.From == "" {
-			return p.GetPreferred() == c.To
-		}
-		return placedOn(p, c.To) && !placedOn(p, c.From)
+	p := find(s.GetMeta().GetShards(), func(p *nodev1.ShardPlacement) bool { return p.GetShard() == c.Shard })
+	if c.From == "" {
+		return p.GetPreferred() == c.To
 	}
-	return false
+	return isPlacedOn(p, c.To) && !isPlacedOn(p, c.From)
 }
 
 // StepsLeft returns how many steps of the move remain, given the shard's current status. Moving a replica

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/base/rpc"
 	"writ/internal/api/auth"
@@ -45,20 +47,42 @@ func onlyReads(method string) bool {
 	return listed && slices.Contains([]auth.Permission{auth.Anybody, auth.Read, auth.View, auth.Audit}, permission)
 }
 
-// isDryRun reports whether a request asks only what a change would do.
-func isDryRun(req any) bool {
-	switch req := req.(type) {
-	case *nodev1.ChangeDefinitionsRequest:
-		asks := !req.GetConfirmed() && len(req.GetSet())+len(req.GetPause())+len(req.GetResume()) == 0
-		return req.GetDryRun() || asks
+// dryRunOf returns a copy of a request that asks only what the change would do, or nil if the request has no such form.
+// Most requests have a field for that. The others say it in their own ways, which nodes of earlier releases expect.
+func dryRunOf(req proto.Message) proto.Message {
+	dry := proto.Clone(req)
+	switch dry := dry.(type) {
 	case *nodev1.StartJobRequest:
-		return req.GetSpec().GetDryRun()
-	case *nodev1.AcceptKindsRequest, *nodev1.RepairEntityRequest:
-		return !changes(req)
+		proto.Merge(dry, &nodev1.StartJobRequest{Spec: &nodev1.JobSpec{DryRun: true}})
+	case *nodev1.AcceptKindsRequest:
+		dry.Changes = nil
+	case *nodev1.RepairEntityRequest:
+		dry.IfVersion = nil
 	case *sourcev1.SeekRequest:
-		return !req.GetConfirmed()
-	case interface{ GetDryRun() bool }:
-		return req.GetDryRun()
+		dry.Confirmed = false
+	default:
+		field := dry.ProtoReflect().Descriptor().Fields().ByName("dry_run")
+		if field == nil {
+			return nil
+		}
+		dry.ProtoReflect().Set(field, protoreflect.ValueOfBool(true))
 	}
-	return false
+	return dry
+}
+
+func isDryRun(req any) bool {
+	m, ok := req.(proto.Message)
+	return ok && proto.Equal(m, dryRunOf(m))
+}
+
+// PlanRequest plans an operation that is one request, which the node can preview:
+//
+//	PlanRequest(admin.RepairEntity, req).Run(ctx, dryRun)
+func PlanRequest[Req proto.Message, Res any](send func(context.Context, Req, ...grpc.CallOption) (Res, error), req Req) Operation[Res] {
+	return func(ctx context.Context, dryRun bool) (Res, error) {
+		if dryRun {
+			return send(ctx, dryRunOf(req).(Req))
+		}
+		return send(ctx, req)
+	}
 }

@@ -46,19 +46,14 @@ func waitsAtNode(method string) bool {
 
 // changes reports whether a request makes a change whose outcome an operator must know.
 func changes(req any) bool {
-	switch req := req.(type) {
-	case *nodev1.ChangeDefinitionsRequest, *nodev1.SettleCallRequest, *nodev1.ChangeSagaRequest, *nodev1.ChangeLaneRequest, *nodev1.DeployRequest,
-		*sourcev1.ForgetRequest:
-		preview, ok := req.(interface{ GetDryRun() bool })
-		return !ok || !preview.GetDryRun()
-	case *nodev1.AcceptKindsRequest:
-		return len(req.GetChanges()) > 0
-	case *nodev1.RepairEntityRequest:
-		return req.IfVersion != nil
-	case *nodev1.SetNodeStateRequest, *nodev1.MoveShardRequest, *nodev1.SplitRequest, *nodev1.UpgradeRequest,
+	switch req.(type) {
+	case *nodev1.ChangeDefinitionsRequest, *nodev1.SettleCallRequest, *nodev1.ChangeSagaRequest, *nodev1.ChangeLaneRequest,
+		*nodev1.DeployRequest, *nodev1.AcceptKindsRequest, *nodev1.RepairEntityRequest,
+		*nodev1.SetNodeStateRequest, *nodev1.MoveShardRequest, *nodev1.SplitRequest, *nodev1.UpgradeRequest,
 		*nodev1.ResumeRequest, *nodev1.StageRequest, *nodev1.SetContractRequest, *nodev1.PauseDestinationRequest,
-		*nodev1.ChangeTimerRequest, *nodev1.DeleteEntitiesRequest, *sourcev1.RetryRequest, *sourcev1.SeekRequest:
-		return true
+		*nodev1.ChangeTimerRequest, *nodev1.DeleteEntitiesRequest,
+		*sourcev1.ForgetRequest, *sourcev1.RetryRequest, *sourcev1.SeekRequest:
+		return !isDryRun(req)
 	}
 	return false
 }

@@ -27,9 +27,8 @@ type Shard struct {
 func Shards(cluster *nodev1.StatusResponse, g *writv1.Guarantee) (shards []Shard) {
 	for i, seen := range cluster.GetShards() {
 		s := Shard{Shard: seen.GetShard(), State: "healthy", Leader: seen.GetLeader(), Term: seen.GetTerm(), Applied: seen.GetAppliedIndex()}
-		for _, r := range cluster.GetMeta().GetShards()[i].GetReplicas() {
-			node := r.GetNode()
-			s.Replicas = append(s.Replicas, node)
+		s.Replicas = PlacedOn(cluster.GetMeta().GetShards()[i])
+		for _, node := range s.Replicas {
 			if !answers(cluster, g, node) {
 				s.Why = append(s.Why, fmt.Sprintf("Node %s, which has a replica, does not answer.", node))
 			} else if seen.GetByLeader() && !slices.Contains(seen.GetVoters(), node) {
@@ -67,8 +66,7 @@ func findings(g *writv1.Guarantee, shard uint32) (found []string) {
 // answers reports whether gossip lists a node as alive and the node has also responded to the request for the
 // guarantee report g. Gossip alone takes seconds to notice a dead node.
 func answers(cluster *nodev1.StatusResponse, g *writv1.Guarantee, node string) bool {
-	return !slices.Contains(g.GetSilent(), node) &&
-		slices.ContainsFunc(cluster.GetMembers(), func(m *nodev1.MemberStatus) bool { return m.GetName() == node && m.GetAlive() })
+	return !slices.Contains(g.GetSilent(), node) && MemberOf(cluster, node).GetAlive()
 }
 
 // Node is the health of a node.
@@ -85,18 +83,13 @@ type Node struct {
 func nodesOf(cluster *nodev1.StatusResponse, g *writv1.Guarantee, shards []Shard) (nodes []Node) {
 	entries := cluster.GetMeta().GetNodes()
 	for _, name := range NodeNames(cluster) {
-		n := Node{Name: name, State: strings.ToLower(entries[name].GetState().String()), Zone: entries[name].GetZone()}
+		n := Node{Name: name, State: strings.ToLower(entries[name].GetState().String()), Zone: entries[name].GetZone(), Build: MemberOf(cluster, name).GetBuild()}
 		if !answers(cluster, g, name) {
 			n.State = "down"
 		} else if slices.ContainsFunc(g.GetProblems(), func(p *writv1.Problem) bool {
 			return p.GetCode() == problem.KindsIncompatible && p.GetSubject().GetNode() == name
 		}) {
 			n.State = "refuses to serve"
-		}
-		for _, m := range cluster.GetMembers() {
-			if m.GetName() == name {
-				n.Build = m.GetBuild()
-			}
 		}
 		for _, s := range shards {
 			if s.Leader == name {

@@ -52,8 +52,8 @@ func PlanForget(service sourcev1.SourceServiceClient, req *sourcev1.ForgetReques
 	send := func(ctx context.Context, dryRun bool) (*sourcev1.ForgetResponse, error) {
 		sum := &sourcev1.ForgetResponse{}
 		for _, numbers := range chunks {
-			req.Numbers, req.DryRun = numbers, dryRun
-			part, err := service.Forget(ctx, req)
+			req.Numbers = numbers
+			part, err := PlanRequest(service.Forget, req).Run(ctx, dryRun)
 			if err != nil {
 				return nil, err
 			}

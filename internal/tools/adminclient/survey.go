@@ -66,7 +66,7 @@ func SurveyLanes(ctx context.Context, admin nodev1.AdminServiceClient, cluster *
 	})
 	s.Cut = cut.Load()
 	slices.SortStableFunc(s.Lanes, func(a, b Lane) int {
-		return cmp.Or(a.State().rank()-b.State().rank(), cmp.Compare(a.Info.GetDestination().GetKind(), b.Info.GetDestination().GetKind()),
+		return cmp.Or(a.State().compare(b.State()), cmp.Compare(a.Info.GetDestination().GetKind(), b.Info.GetDestination().GetKind()),
 			cmp.Compare(a.Info.GetSource().GetId(), b.Info.GetSource().GetId()))
 	})
 	return s
@@ -102,26 +102,6 @@ func Gather[T any](ctx context.Context, cluster *nodev1.StatusResponse, ask func
 		}
 	}
 	return slices.Concat(lists...), missed
-}
-
-// Group summarizes the lanes that have the same state and the same destination kind.
-type Group struct {
-	State       State
-	Destination string
-	Lanes       uint64
-}
-
-// Groups returns a summary of the lanes for each state and destination kind, the most serious state first.
-func (s Survey) Groups() (groups []*Group) {
-	var g *Group
-	for _, l := range s.Lanes {
-		if kind := l.Info.GetDestination().GetKind(); g == nil || g.State != l.State() || g.Destination != kind {
-			g = &Group{State: l.State(), Destination: kind}
-			groups = append(groups, g)
-		}
-		g.Lanes++
-	}
-	return groups
 }
 
 func (s Survey) atLeast() string {

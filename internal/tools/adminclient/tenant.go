@@ -25,7 +25,7 @@ func (c *Cluster) TenantOr(ctx context.Context, named string) (string, error) {
 	case own != nil && *own != "":
 		return *own, nil
 	}
-	who, err := Ask(ctx, c, nodev1.NewSecurityServiceClient, nodev1.SecurityServiceClient.WhoAmI, &nodev1.WhoAmIRequest{})
+	who, err := c.WhoAmI(ctx)
 	if err != nil {
 		return "", err
 	}

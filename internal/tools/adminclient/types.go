@@ -45,7 +45,8 @@ type Schemas struct {
 // kind is compiled and this binary has the type. It is not safe for concurrent use.
 type Types struct {
 	*Schemas
-	kind string
+	protoregistry.ExtensionTypeResolver // only this binary's
+	kind                                string
 	// files holds the file descriptors received from nodes, by path. The field "described" holds the types
 	// that were built from them.
 	files     map[string]*descriptorpb.FileDescriptorProto
@@ -65,7 +66,7 @@ func (m *Schemas) Of(kind string) *Types {
 	}
 	if m.byKind[kind] == nil {
 		m.byKind[kind] = &Types{
-			Schemas: m, kind: kind, files: map[string]*descriptorpb.FileDescriptorProto{},
+			Schemas: m, ExtensionTypeResolver: protoregistry.GlobalTypes, kind: kind, files: map[string]*descriptorpb.FileDescriptorProto{},
 			described: dynamicpb.NewTypes(new(protoregistry.Files)), unknown: map[protoreflect.FullName]bool{},
 		}
 	}
@@ -168,16 +169,6 @@ func (m *Types) remote(name protoreflect.FullName) (protoreflect.MessageType, er
 // FindMessageByURL implements protoregistry.MessageTypeResolver.
 func (m *Types) FindMessageByURL(url string) (protoreflect.MessageType, error) {
 	return m.FindMessageByName(protoreflect.FullName(url[strings.LastIndexByte(url, '/')+1:]))
-}
-
-// FindExtensionByName implements protoregistry.ExtensionTypeResolver.
-func (m *Types) FindExtensionByName(name protoreflect.FullName) (protoreflect.ExtensionType, error) {
-	return protoregistry.GlobalTypes.FindExtensionByName(name)
-}
-
-// FindExtensionByNumber implements protoregistry.ExtensionTypeResolver.
-func (m *Types) FindExtensionByNumber(message protoreflect.FullName, field protoreflect.FieldNumber) (protoreflect.ExtensionType, error) {
-	return protoregistry.GlobalTypes.FindExtensionByNumber(message, field)
 }
 
 // unknownTypeError reports a message type that neither this binary nor the node knows.

@@ -35,17 +35,19 @@ func (c *console) kinds(who *nodev1.WhoAmIResponse) []string {
 	return slices.DeleteFunc(c.Registry.Kinds(), func(kind string) bool { return len(who.GetKinds()) > 0 && !slices.Contains(who.GetKinds(), kind) })
 }
 
-func (c *console) health(ctx context.Context) (*nodev1.StatusResponse, *writv1.Guarantee, error) {
-	cluster, err := adminclient.ShardsStatus(ctx, c.admin)
-	if err != nil {
-		return nil, nil, err
+// withStatus gives a view the status of the cluster. It fails unless this node knows the shards.
+func (c *console) withStatus(view func(context.Context, *nodev1.StatusResponse, url.Values) (any, error)) call {
+	return func(ctx context.Context, q url.Values) (any, error) {
+		cluster, err := adminclient.ShardsStatus(ctx, c.admin)
+		if err != nil {
+			return nil, err
+		}
+		return view(ctx, cluster, q)
 	}
-	g, err := writv1.NewGuaranteeServiceClient(c.Conn).Get(ctx, &writv1.GetGuaranteeRequest{})
-	return cluster, g, err
 }
 
-func (c *console) overview(ctx context.Context, _ url.Values) (any, error) {
-	cluster, g, err := c.health(ctx)
+func (c *console) overview(ctx context.Context, cluster *nodev1.StatusResponse, _ url.Values) (any, error) {
+	g, err := writv1.NewGuaranteeServiceClient(c.Conn).Get(ctx, &writv1.GetGuaranteeRequest{})
 	if err != nil {
 		return nil, err
 	}
@@ -67,8 +69,8 @@ type shardRow struct {
 }
 
 // shards lists the shards in the order of their ranges, and the splits in progress.
-func (c *console) shards(ctx context.Context, _ url.Values) (any, error) {
-	cluster, g, err := c.health(ctx)
+func (c *console) shards(ctx context.Context, cluster *nodev1.StatusResponse, _ url.Values) (any, error) {
+	g, err := writv1.NewGuaranteeServiceClient(c.Conn).Get(ctx, &writv1.GetGuaranteeRequest{})
 	if err != nil {
 		return nil, err
 	}

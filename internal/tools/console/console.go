@@ -70,11 +70,12 @@ func New(cfg Config) http.Handler {
 	}
 	mux.Handle("GET /console/", http.StripPrefix("/console/", http.FileServerFS(files)))
 	for name, view := range map[string]call{
-		"caller": c.caller, "overview": c.overview, "activity": c.activity, "shards": c.shards, "orders": c.orders,
+		"caller": c.caller, "activity": c.activity, "orders": c.orders, "application": c.application, "failures": c.failures,
 		"entities": c.entities, "entity": c.entity, "query": c.query, "explain": c.explain, "projections": c.projections,
-		"lanes": c.lanes, "lane": c.lane, "preview": c.preview,
-		"commands": c.commands, "journal": c.journal, "timers": c.timers, "sources": c.sources, "source": c.source, "storage": c.storage, "tenants": c.tenants,
-		"jobs": c.jobs, "job": c.job, "apps": c.apps, "sagas": c.sagas, "saga": c.saga, "application": c.application, "failures": c.failures,
+		"commands": c.commands, "journal": c.journal, "sources": c.sources, "source": c.source, "tenants": c.tenants,
+		"jobs": c.jobs, "job": c.job, "apps": c.apps, "saga": c.saga, "lane": c.lane, "preview": c.preview,
+		"overview": c.withStatus(c.overview), "shards": c.withStatus(c.shards), "storage": c.withStatus(c.storage),
+		"lanes": c.withStatus(c.lanes), "timers": c.withStatus(c.timers), "sagas": c.withStatus(c.sagas),
 	} {
 		mux.Handle("GET /console/api/"+name, view)
 	}

@@ -109,6 +109,6 @@ func (c *console) explain(ctx context.Context, q url.Values) (_ any, err error) 
 	if err != nil {
 		return nil, err
 	}
-	found.AddFailures(ctx, c.askFailures)
+	found.AddFailures(ctx, nodev1.NewMonitorServiceClient(c.Conn))
 	return object{"way": found.Trace, "text": found.Summary(), "failed": message{&nodev1.FailuresResponse{Failures: found.Failures}}}, nil
 }

@@ -33,10 +33,6 @@ func (c *console) application(ctx context.Context, q url.Values) (any, error) {
 
 // failures returns the latest failures of user code, in all kinds or in one.
 func (c *console) failures(ctx context.Context, q url.Values) (any, error) {
-	res, err := c.askFailures(ctx, &nodev1.FailuresRequest{Kind: q.Get("kind"), KindsOnly: q.Has("kinds_only")})
+	res, err := nodev1.NewMonitorServiceClient(c.Conn).Failures(ctx, &nodev1.FailuresRequest{Kind: q.Get("kind"), KindsOnly: q.Has("kinds_only")})
 	return message{res}, err
-}
-
-func (c *console) askFailures(ctx context.Context, req *nodev1.FailuresRequest) (*nodev1.FailuresResponse, error) {
-	return nodev1.NewMonitorServiceClient(c.Conn).Failures(ctx, req)
 }

@@ -51,12 +51,8 @@ func actionsFor(l adminclient.Lane) []string {
 	return slices.DeleteFunc([]string{"replay", "resume", "skip"}, func(action string) bool { return !changeOf(action).Fits(l) })
 }
 
-func (c *console) lanes(ctx context.Context, q url.Values) (any, error) {
+func (c *console) lanes(ctx context.Context, cluster *nodev1.StatusResponse, q url.Values) (any, error) {
 	filter, err := filterOf(q)
-	if err != nil {
-		return nil, err
-	}
-	cluster, err := adminclient.ShardsStatus(ctx, c.admin)
 	if err != nil {
 		return nil, err
 	}

@@ -16,11 +16,7 @@ import (
 const sagasShown = 100
 
 // sagas counts and lists the sagas that match a filter. Without a state or an entity, those are the open ones.
-func (c *console) sagas(ctx context.Context, q url.Values) (any, error) {
-	cluster, err := adminclient.ShardsStatus(ctx, c.admin)
-	if err != nil {
-		return nil, err
-	}
+func (c *console) sagas(ctx context.Context, cluster *nodev1.StatusResponse, q url.Values) (_ any, err error) {
 	filter := &nodev1.ListSagasRequest{Tenant: q.Get("tenant"), Command: q.Get("command"), Step: q.Get("step"), States: q["state"], Count: true}
 	filter.Kind, filter.Id, _ = strings.Cut(q.Get("entity"), "/")
 	if !q.Has("state") && filter.GetId() == "" {

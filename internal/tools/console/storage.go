@@ -5,17 +5,12 @@ import (
 	"net/url"
 	"time"
 
-	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 // storage returns each node's disk use, the time of the latest backup, and the time up to which the log has
 // been archived.
-func (c *console) storage(ctx context.Context, _ url.Values) (any, error) {
-	cluster, err := adminclient.ShardsStatus(ctx, c.admin)
-	if err != nil {
-		return nil, err
-	}
+func (c *console) storage(ctx context.Context, cluster *nodev1.StatusResponse, _ url.Values) (any, error) {
 	nodes, err := nodev1.NewMonitorServiceClient(c.Conn).Activity(ctx, &nodev1.ActivityRequest{LinksOnly: true})
 	backups := cluster.GetMeta().GetBackups()
 	return object{"disks": message{nodes}, "backup": momentOf(backups.GetBackup()), "log": momentOf(backups.GetLog())}, err

@@ -15,11 +15,7 @@ import (
 const timersShown = 200
 
 // timers lists the parked timers, followed by the other timers in the order in which they are due.
-func (c *console) timers(ctx context.Context, q url.Values) (any, error) {
-	cluster, err := adminclient.ShardsStatus(ctx, c.admin)
-	if err != nil {
-		return nil, err
-	}
+func (c *console) timers(ctx context.Context, cluster *nodev1.StatusResponse, q url.Values) (_ any, err error) {
 	filter := &nodev1.ListTimersRequest{Tenant: q.Get("tenant"), ParkedOnly: q.Has("problems"), AllProblems: q.Has("problems"), Limit: timersShown + 1, WithoutSagas: true}
 	filter.Kind, filter.Id, _ = strings.Cut(q.Get("entity"), "/")
 	found, missed := adminclient.SurveyTimers(ctx, c.admin, cluster, filter)

@@ -77,7 +77,7 @@ func denied(err error) bool {
 
 // readHistory returns a cluster that has only its history.
 func readHistory(ctx context.Context, cluster *adminclient.Cluster) (*schema.Cluster, error) {
-	res, err := appsAdmin(cluster).GetSchemaHistory(ctx, &nodev1.GetSchemaHistoryRequest{Current: true})
+	res, err := Admin(cluster).GetSchemaHistory(ctx, &nodev1.GetSchemaHistoryRequest{Current: true})
 	if err != nil {
 		return nil, err
 	}

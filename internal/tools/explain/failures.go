@@ -18,9 +18,6 @@ import (
 // maxSuspects limits the entities whose failures an explanation asks for.
 const maxSuspects = 16
 
-// AskFailures calls MonitorService.Failures.
-type AskFailures func(context.Context, *nodev1.FailuresRequest) (*nodev1.FailuresResponse, error)
-
 // suspect notes an entity whose code may be why something has not happened.
 func (e *Explanation) suspect(ref *recordv1.Ref) {
 	if len(e.suspects) < maxSuspects && !slices.ContainsFunc(e.suspects, func(other *recordv1.Ref) bool { return proto.Equal(other, ref) }) {
@@ -54,13 +51,13 @@ func (e *Explanation) suspectSaga(s *Saga) {
 }
 
 // AddFailures adds the recent failures of user code for the entity in question, and for those that it waits for.
-func (e *Explanation) AddFailures(ctx context.Context, ask AskFailures) {
+func (e *Explanation) AddFailures(ctx context.Context, monitor nodev1.MonitorServiceClient) {
 	e.suspectLanes(e.Trace)
 	parts, errs := make([]*nodev1.FailuresResponse, len(e.suspects)), make([]error, len(e.suspects))
 	var asking sync.WaitGroup
 	for i, ref := range e.suspects {
 		asking.Go(func() {
-			parts[i], errs[i] = ask(ctx, &nodev1.FailuresRequest{Tenant: ref.GetTenant(), Kind: ref.GetKind(), Id: ref.GetId()})
+			parts[i], errs[i] = monitor.Failures(ctx, &nodev1.FailuresRequest{Tenant: ref.GetTenant(), Kind: ref.GetKind(), Id: ref.GetId()})
 		})
 	}
 	asking.Wait()

@@ -3,6 +3,8 @@ package adminclient
 import (
 	"cmp"
 	"context"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -11,6 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/base/syncutil"
+	"writ/internal/api/auth"
+	"writ/internal/services/jobs"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -23,9 +27,87 @@ const (
 	dropReason = "its tenant is being removed"
 )
 
-// DropEvents skips the events of a tenant that are waiting now, and returns their number. Meanwhile it pauses
+// TenantRemoval is the admin operation that deletes all entities of a tenant.
+type TenantRemoval struct {
+	Tenant string
+	// DropEvents skips the tenant's undelivered events instead of waiting for them.
+	DropEvents bool
+	// Follow waits for the job that deletes the entities, as [Jobs.Follow] does.
+	Follow func(context.Context, *nodev1.Job) (*nodev1.Job, error)
+	// Dropped learns how many events were skipped during that job, and why others were not.
+	Dropped func(events uint64, err error)
+}
+
+// Permit returns an error unless a token may remove the tenant.
+func (r TenantRemoval) Permit(id auth.Identity) error {
+	err := id.AllowMethod(nodev1.JobService_RemoveTenant_FullMethodName, &nodev1.RemoveTenantRequest{Tenant: r.Tenant})
+	if err == nil && r.DropEvents {
+		return id.AllowMethod(nodev1.AdminService_ChangeLane_FullMethodName, nil)
+	}
+	return err
+}
+
+// Plan plans the removal. Its result is the last job, which in a dry run only counts the entities.
+func (r TenantRemoval) Plan(c *Cluster) Operation[*nodev1.Job] {
+	eventsWait := func(p *nodev1.JobProblem) bool { return p.GetReason() == jobs.EventsWaiting }
+	return func(ctx context.Context, dryRun bool) (*nodev1.Job, error) {
+		if r.DropEvents && !dryRun {
+			// The removal cancels timers, so it must not start if its events could not be dropped.
+			id, err := c.Identity(ctx)
+			if err = cmp.Or(err, r.Permit(id)); err != nil {
+				return nil, err
+			}
+		}
+		for { // a job waits only a minute for events, and dropping many takes longer
+			job, dropped, err := r.runJob(ctx, c, dryRun)
+			if err != nil || dropped == 0 || !slices.ContainsFunc(job.GetProblems(), eventsWait) {
+				return job, err
+			}
+		}
+	}
+}
+
+// runJob starts the job, unless it is running, and follows it. Events are dropped only once it has started.
+func (r TenantRemoval) runJob(ctx context.Context, c *Cluster, dryRun bool) (job *nodev1.Job, dropped uint64, err error) {
+	req := &nodev1.RemoveTenantRequest{Tenant: r.Tenant, DryRun: dryRun, SkipsEvents: r.DropEvents}
+	res, inDoubt, err := callJobs(ctx, c.Jobs().service.RemoveTenant, req)
+	if err != nil || res.GetJob().GetState() == nodev1.Job_DONE {
+		return res.GetJob(), 0, withDoubt(err, inDoubt && !dryRun)
+	}
+	if r.DropEvents && res.GetJob().GetState() == nodev1.Job_RUNNING {
+		stop := r.keepDropping(ctx, c.Admin())
+		defer func() { dropped = stop() }()
+	}
+	if job, err = r.Follow(ctx, res.GetJob()); err == nil {
+		job.Remaining = res.GetJob().GetRemaining()
+	}
+	return job, 0, err
+}
+
+// keepDropping skips the tenant's events, and goes on skipping new ones until the returned function is called.
+func (r TenantRemoval) keepDropping(ctx context.Context, admin nodev1.AdminServiceClient) (stop func() (dropped uint64)) {
+	dropped, err := dropEvents(ctx, admin, r.Tenant)
+	running, cancel := context.WithCancel(ctx)
+	var dropping sync.WaitGroup
+	dropping.Go(func() {
+		for last := false; !last; {
+			last = !syncutil.Sleep(running, time.Second)
+			var more uint64
+			more, err = dropEvents(ctx, admin, r.Tenant)
+			dropped += more
+		}
+	})
+	return func() uint64 {
+		cancel()
+		dropping.Wait()
+		r.Dropped(dropped, err)
+		return dropped
+	}
+}
+
+// dropEvents skips the events of a tenant that are waiting now, and returns their number. Meanwhile it pauses
 // their destinations for that tenant, because each skip restarts a lane. If a lane fails, the others go on.
-func DropEvents(ctx context.Context, admin nodev1.AdminServiceClient, tenant string) (_ uint64, err error) {
+func dropEvents(ctx context.Context, admin nodev1.AdminServiceClient, tenant string) (_ uint64, err error) {
 	var dropped atomic.Uint64
 	var lanes errgroup.Group
 	lanes.SetLimit(droppedLanes)
