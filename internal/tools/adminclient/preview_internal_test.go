@@ -1,16 +1,19 @@
 package adminclient
 
 import (
+	"context"
 	"errors"
 	"net"
 	"testing"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"writ/actors/client"
 	"writ/base/rpc"
 	nodev1 "writ/proto/writ/node/v1"
+	sourcev1 "writ/proto/writ/source/v1"
 )
 
 func TestNoChangeLeavesAPreview(t *testing.T) {
@@ -65,5 +68,25 @@ func TestNoChangeLeavesAPreview(t *testing.T) {
 	}
 	if _, err := commands.Cancel(ctx, "account", "a", "k", "google.protobuf.Empty"); !errors.Is(err, rpc.ErrChangeInPreview) {
 		t.Errorf("a cancellation: %v", err)
+	}
+}
+
+// A dry run sends the form of its request that changes nothing, and leaves the request as it is for the real run.
+func TestPlanRequest(t *testing.T) {
+	t.Parallel()
+	for _, forms := range [][2]proto.Message{
+		{&nodev1.DeployRequest{App: "a"}, &nodev1.DeployRequest{App: "a", DryRun: true}},
+		{&nodev1.StartJobRequest{Spec: &nodev1.JobSpec{Name: "a"}}, &nodev1.StartJobRequest{Spec: &nodev1.JobSpec{Name: "a", DryRun: true}}},
+		{&nodev1.AcceptKindsRequest{Node: "n1", Changes: []string{"a"}}, &nodev1.AcceptKindsRequest{Node: "n1"}},
+		{&nodev1.RepairEntityRequest{Delete: true, IfVersion: new(uint64)}, &nodev1.RepairEntityRequest{Delete: true}},
+		{&sourcev1.SeekRequest{Name: "a", Confirmed: true}, &sourcev1.SeekRequest{Name: "a"}},
+	} {
+		echo := func(_ context.Context, req proto.Message, _ ...grpc.CallOption) (proto.Message, error) { return req, nil }
+		plan := PlanRequest(echo, proto.Clone(forms[0]))
+		dry, _ := plan.Run(t.Context(), true)
+		change, _ := plan.Run(t.Context(), false)
+		if !proto.Equal(change, forms[0]) || !proto.Equal(dry, forms[1]) || isDryRun(change) || !isDryRun(dry) {
+			t.Errorf("%T: the dry run sends {%v}, and the real run {%v}", change, dry, change)
+		}
 	}
 }
