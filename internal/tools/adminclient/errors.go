@@ -60,6 +60,9 @@ func Readable(err error) error {
 }
 
 func reword(message string) string {
+	if strings.HasPrefix(message, "unknown method ") { // from gRPC, in the node that was asked or in the one that decides
+		message = "a node runs an earlier release that lacks this operation, so finish the upgrade first: " + message
+	}
 	return withFlagHints(strings.NewReplacer(
 		"last answer: "+codes.Unavailable.String()+": ", "last answer: ",
 		context.DeadlineExceeded.Error(), "timed out",

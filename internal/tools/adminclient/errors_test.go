@@ -32,6 +32,7 @@ func TestReadable(t *testing.T) {
 		"cancelled":   {status.Error(codes.Canceled, context.Canceled.Error()), "interrupted"},
 		"of a client": {&client.Error{Reason: client.ReasonInvalid, Code: codes.InvalidArgument, Message: "no", Attempts: 1}, "INVALID: no"},
 		"of a read":   {&client.Error{Code: codes.Unavailable, Message: "context deadline exceeded; last answer: shard 7 has no leader", Attempts: 9}, "timed out; last answer: shard 7 has no leader"},
+		"new method":  {status.Error(codes.Unimplemented, "unknown method Stage"), "a node runs an earlier release that lacks this operation, so finish the upgrade first: unknown method Stage"},
 		"of the rest": {errors.New("of the disk"), "of the disk"},
 		"end":         {io.EOF, "EOF"},
 	} {
