@@ -7,67 +7,88 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"writ/internal/tools/process"
+	"writ/internal/tools/process/processtest"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// operateAcrossVersions runs admin operations through the only node of its version, so that it forwards them to the
+// mixedSetup is what the subcommands of an upgrade need besides the cluster.
+type mixedSetup struct {
+	release  string // the binary of the last release, or empty if it takes no part
+	secrets  string // the nodes' directory of secrets, which has "signing"
+	database string // the URL of a PostgreSQL database
+}
+
+// operateAcrossVersions runs all subcommands through the only node of its version, so that it forwards them to the
 // other version: to the meta group's leader, to shards' leaders, to an entity's owner and to a named node. Each
 // subcommand has the narrowest token, and runs with each of the binaries.
-func (r *rig) operateAcrossVersions(ctx context.Context, via string, binaries ...string) {
+func (r *rig) operateAcrossVersions(ctx context.Context, via string, setup mixedSetup, binaries ...string) {
 	r.t.Helper()
-	home := r.deposits(ctx, "via-"+via+"-", 32)
+	name, tenant, web := "via-"+via, r.credentials.Tenant(), r.cluster.Addrs(via).HTTP
+	home := r.deposits(ctx, name+"-", 32)
 	account, other := r.ledElsewhere(ctx, via, home)
-	sink := "sink-" + via
-	sinks := filepath.Join(r.t.TempDir(), "sinks.json")
-	definition := fmt.Appendf(nil, `{%q: {"tenants": [%q], "http": {"url": "https://%s/unused", "unknown": "park"}}}`, sink, r.credentials.Tenant(), r.cluster.Addrs(via).HTTP)
-	must(r.t, os.WriteFile(sinks, definition, 0o600))
-	key := filepath.Join(r.t.TempDir(), "key")
-	r.succeeds("backup", "key", key)
 	for _, binary := range binaries {
-		for _, line := range [][]string{
-			{"sinks set --yes -f", sinks},
-			{"sinks pause", sink},
-			{"sinks resume", sink},
-			{"sinks show", sink},
-			{"sinks settle", sink},
-			{"sinks remove --yes", sink},
-			{"lanes pause --yes --destination", "statement/via-" + via},
-			{"lanes resume --yes --destination", "statement/via-" + via},
-			{"lanes show", "account/" + account, "statement/all"},
-			{"lanes list"},
-			{"outbox list"},
-			{"timers list"},
-			{"timers retry --all"},
-			{"sagas list"},
-			{"explain --entity", "account/" + account},
-			{"entities repair --delete --entity", "account/" + account}, // only a preview
-			{"entities busiest"},
-			{"crashes list"},
-			{"crashes forget --all"},
-			{"cluster accept", other},
-			{"cluster drain --undo", other},
-			{"cluster split --cancel"},
-			{"cluster compact --node", other, "--shard", fmt.Sprint(home[account])},
-			{"backup create --share 100 --key-file", key, "--to", r.t.TempDir()},
-		} {
-			args := slices.Concat(strings.Fields(line[0]), line[1:], []string{"--addr", r.cluster.Addrs(via).GRPC})
-			r.check("subcommand", eventually(within(r.t, 30*time.Second), line[0]+" through "+via, func(ctx context.Context) error { // leaderships return to the restarted node
-				res, err := CLI{Binary: binary, Credentials: r.credentials}.Run(ctx, args...)
-				if err == nil && res.Code != 0 {
-					err = fmt.Errorf("%s %q: exit %d: %s%s", binary, args, res.Code, res.Stdout, res.Stderr)
+		dir := r.t.TempDir()
+		sink := fmt.Appendf(nil, `{%q: {"tenants": [%q], "http": {"url": "http://%s/unused", "unknown": "park"}}}`, name, tenant, web)
+		source := fmt.Appendf(nil, `{"in-%s": {"tenant": %q, "webhook": {"secret": "secret:signing", "retry_horizon": "1h"}, "routes": {"*": "ignore"}}}`, name, tenant)
+		must(r.t, os.WriteFile(filepath.Join(dir, "sinks.json"), sink, 0o600))
+		must(r.t, os.WriteFile(filepath.Join(dir, "sources.json"), source, 0o600))
+		r.succeeds("backup", "key", filepath.Join(dir, "key"))
+		fill := strings.NewReplacer("$NAME", name, "$TENANT", tenant, "$ENTITY", "account/"+account, "$KEY", "open-"+account,
+			"$SHARD", fmt.Sprint(home[account]), "$OTHER", other, "$HTTP", web, "$DIR", dir, "$SECRETS", setup.secrets, "$DATABASE", setup.database).Replace
+
+		args := strings.Fields(fill(backupRun))
+		archiver := processtest.Start(r.t, process.Command{
+			Args: append([]string{binary}, args...), Env: append(r.credentials.CommandEnv(args), "WRIT_ADDR="+r.cluster.Addrs(via).GRPC),
+		})
+		var groups sync.WaitGroup
+		for _, group := range mixedSteps {
+			groups.Go(func() {
+				for _, s := range group {
+					s.line, s.says = fill(s.line), fill(s.says)
+					switch {
+					case setup.release == "" || !slices.Contains(lastReleaseLacks, s.line):
+						r.through(via, binary, s)
+					case binary != setup.release:
+						r.through(via, binary, s, step{code: 1, says: "finish the upgrade first"})
+					}
 				}
-				return err
-			}))
+			})
+		}
+		groups.Wait()
+		r.through(via, binary, step{fill("backup list --from $DIR/archive"), 0, " point"})
+		if exit := archiver.Stop(os.Interrupt, time.Minute); !exit.Success() {
+			r.t.Errorf("%s %s: %v", binary, backupRun, exit)
 		}
 	}
-	r.wantSameRefusals(ctx, via, other, &recordv1.Ref{Tenant: r.credentials.Tenant(), Kind: "account", Id: account})
-	r.wantAuditedBy(via, "via-"+via)
+	r.wantSameRefusals(ctx, via, other, &recordv1.Ref{Tenant: tenant, Kind: "account", Id: account})
+	r.wantAuditedBy(via, name)
+}
+
+// through runs a step through one node, and also accepts the results of other steps. It tries for a while, because
+// leaderships return to a restarted node.
+func (r *rig) through(via, binary string, s step, alternatives ...step) {
+	r.t.Helper()
+	args := strings.Fields(s.line)
+	if args[0] != "health" && !strings.HasPrefix(s.line, "backup list") { // these have no --addr
+		args = append(args, "--addr", r.cluster.Addrs(via).GRPC)
+	}
+	r.check("subcommand", eventually(within(r.t, 30*time.Second), s.line+" through "+via, func(context.Context) error {
+		res, err := CLI{Binary: binary, Credentials: r.credentials}.Run(within(r.t, 2*time.Minute), args...)
+		text := string(res.Stdout) + string(res.Stderr)
+		matches := func(want step) bool { return res.Code == want.code && strings.Contains(text, want.says) }
+		if err == nil && !matches(s) && !slices.ContainsFunc(alternatives, matches) {
+			err = fmt.Errorf("%s: exit %d: %s; want exit %d and %q", binary, res.Code, text, s.code, s.says)
+		}
+		return err
+	}))
 }
 
 // ledElsewhere returns an account whose shard another node is meant to lead, and that node. The meta group is led
@@ -81,7 +102,7 @@ func (r *rig) ledElsewhere(ctx context.Context, via string, home map[string]uint
 	}
 	for account, shard := range home {
 		for _, place := range cluster.GetMeta().GetShards() {
-			if place.GetShard() == shard && place.GetPreferred() != via && place.GetPreferred() != "" && strings.HasPrefix(account, "via-") {
+			if place.GetShard() == shard && place.GetPreferred() != via && place.GetPreferred() != "" && strings.HasPrefix(account, "via-"+via+"-") {
 				return account, place.GetPreferred()
 			}
 		}

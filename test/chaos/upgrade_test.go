@@ -14,7 +14,9 @@ import (
 
 	"writ/base/format"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/test/helpers/secured"
 	"writ/test/releases"
+	"writ/test/servers"
 )
 
 // The last release is upgraded to this version, and rolled back.
@@ -54,7 +56,15 @@ func TestProcessUpgradeToNext(t *testing.T) {
 // operator's word lets the new format appear. Then the old version is refused by
 // name, with its directory and without.
 func testUpgrade(t *testing.T, old, next string, from, to uint32) {
-	r := start(t, ProcessConfig{Binary: old, Credentials: newCredentials(t)})
+	setup := mixedSetup{secrets: t.TempDir(), database: servers.Postgres(t).URL}
+	binaries := []string{next}
+	if current, _ := buildNode(); old != current { // otherwise both have the same subcommands
+		setup.release, binaries = old, []string{old, next}
+	}
+	must(t, os.WriteFile(filepath.Join(setup.secrets, "signing"), []byte(strings.Repeat("test", 10)), 0o600))
+	benchmarks := secured.Entry{Name: "bench", Tenant: "bench", May: []secured.Role{secured.Application, secured.View, secured.Audit}}
+	credentials := secured.New(t, secured.Options{Operator: true, Tokens: map[string]secured.Entry{benchToken: benchmarks}})
+	r := start(t, ProcessConfig{Binary: old, Credentials: credentials, Args: []string{"--secrets", setup.secrets}})
 	nodes := r.cluster.Nodes()
 	ctx := within(t, 10*time.Minute)
 
@@ -101,7 +111,7 @@ func testUpgrade(t *testing.T, old, next string, from, to uint32) {
 		order("nothing to do", 0)
 		roll(next, nodes[0])
 		r.readAcrossVersions(ctx, nodes[0], nodes[1:]...)
-		r.operateAcrossVersions(ctx, nodes[0], old, next)
+		r.operateAcrossVersions(ctx, nodes[0], setup, binaries...)
 		order("n2, n3", 1)
 		says(fmt.Sprintf("active format %d: not all nodes read %d yet", from, to))
 		roll(next, nodes[1:]...)
@@ -115,13 +125,17 @@ func testUpgrade(t *testing.T, old, next string, from, to uint32) {
 	}
 	phase("back", func() {
 		roll(old, nodes[1])
-		r.operateAcrossVersions(ctx, nodes[1], old, next)
+		r.operateAcrossVersions(ctx, nodes[1], setup, next)
 		order("n2", 1)
 		roll(old, nodes[0], nodes[2])
 	})
 	r.wantFormats(ctx, from)
+	roll(next, nodes[0])
+	for _, via := range nodes[:2] {
+		r.through(via, next, step{benchLine, 0, "failed 0"})
+	}
 	phase("raised", func() {
-		roll(next, nodes...)
+		roll(next, nodes[1:]...)
 		r.wantFormats(ctx, from)
 		order(fmt.Sprintf("is %d now, it was %d", to, from), 0)
 		order("nothing to do", 0)
