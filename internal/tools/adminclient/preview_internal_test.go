@@ -81,7 +81,9 @@ func TestPlanRequest(t *testing.T) {
 		{&nodev1.RepairEntityRequest{Delete: true, IfVersion: new(uint64)}, &nodev1.RepairEntityRequest{Delete: true}},
 		{&sourcev1.SeekRequest{Name: "a", Confirmed: true}, &sourcev1.SeekRequest{Name: "a"}},
 	} {
-		echo := func(_ context.Context, req proto.Message, _ ...grpc.CallOption) (proto.Message, error) { return req, nil }
+		echo := func(_ context.Context, req proto.Message, _ ...grpc.CallOption) (proto.Message, error) {
+			return req, nil
+		}
 		plan := PlanRequest(echo, proto.Clone(forms[0]))
 		dry, _ := plan.Run(t.Context(), true)
 		change, _ := plan.Run(t.Context(), false)
