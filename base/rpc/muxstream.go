@@ -130,12 +130,7 @@ func (s *stream[Req, Resp]) note(notice *writv1.StreamNotice) {
 }
 
 func (s *stream[Req, Resp]) call(ctx context.Context, expectedTenant string, req Req) (none Resp, _ SendStatus, _ error) {
-	var m struct { // one allocation
-		control writv1.StreamControl
-		message grpc.PreparedMsg
-		call    call[Resp]
-	}
-	tag, control, c := s.tags.Add(1), &m.control, &m.call
+	tag, control := s.tags.Add(1), &writv1.StreamControl{}
 	if s.checksTenant {
 		control.ExpectedTenant = expectedTenant
 	}
@@ -147,8 +142,9 @@ func (s *stream[Req, Resp]) call(ctx context.Context, expectedTenant string, req
 	}
 	// Encode the message in the caller's goroutine. If the writer goroutine did it, an encoding error would
 	// end the whole stream.
-	c.message, c.done = &m.message, make(chan struct{})
-	if m.message.Encode(s.wire, s.cfg.Wrap(req, tag, control)) != nil || !s.add(tag, c) {
+	message := new(grpc.PreparedMsg)
+	c := &call[Resp]{message: message, done: make(chan struct{})}
+	if message.Encode(s.wire, s.cfg.Wrap(req, tag, control)) != nil || !s.add(tag, c) {
 		return none, Declined, nil
 	}
 	select {
