@@ -45,7 +45,7 @@ type selectionFlags struct {
 	Kind    string        `required:"" help:"Kind of the entities, e.g. account."`
 	Prefix  string        `help:"Only entities whose ID starts with this prefix."`
 	Index   string        `help:"Only entities that have a value in this index."`
-	Value   string        `nonempty:"" help:"With --index: only this exact value."`
+	Value   string        `placeholder:"VALUE" nonempty:"" help:"With --index: only this exact value."`
 	From    string        `help:"With --index: lower bound, inclusive, compared as text."`
 	To      string        `help:"With --index: upper bound, exclusive, compared as text."`
 	Partial bool          `help:"Answer even if the index, or the first revision of a read model, is still being built."`
@@ -212,7 +212,7 @@ type entitiesWatchCommand struct {
 
 	entityFlag `embed:""`
 	Kind       string `help:"Watch all entities of this kind, e.g. account."`
-	ID         string `name:"id" nonempty:"" help:"Only this entity."`
+	ID         string `name:"id" placeholder:"ID" nonempty:"" help:"Only this entity."`
 	Cursor     string `help:"Continue an earlier watch from its cursor."`
 	Existing   bool   `help:"Without --cursor: start by printing all existing entities."`
 	Once       bool   `help:"Exit after catching up instead of waiting for more changes."`

@@ -14,10 +14,10 @@ type jobFlags struct {
 
 	Kind        string `required:"" help:"Kind of the entities, e.g. account."`
 	AllTenants  bool   `help:"Cover the entities of every tenant. The job itself belongs to --tenant."`
-	Prefix      string `nonempty:"" help:"Only entities whose ID starts with this prefix."`
-	Index       string `and:"index" nonempty:"" help:"With --value: only entities that have that value in this index."`
-	Value       string `and:"index" nonempty:"" help:"The value in --index."`
-	Name        string `nonempty:"" help:"Name of the job. Repeating the command with the same name follows the existing job instead of starting another. Required to send commands. A rewrite or a dry run gets a random one."`
+	Prefix      string `placeholder:"PREFIX" nonempty:"" help:"Only entities whose ID starts with this prefix."`
+	Index       string `and:"index" placeholder:"INDEX" nonempty:"" help:"With --value: only entities that have that value in this index."`
+	Value       string `and:"index" placeholder:"VALUE" nonempty:"" help:"The value in --index."`
+	Name        string `placeholder:"NAME" nonempty:"" help:"Name of the job. Repeating the command with the same name follows the existing job instead of starting another. Required to send commands. A rewrite or a dry run gets a random one."`
 	Rate        uint32 `help:"Maximum number of entities per second. Retries count too. Default: the job yields to clients while the cluster is busy, and has no limit otherwise."`
 	changeFlags `embed:"" set:"dryRun=Run the handlers or conversions and report their outcomes, but store nothing."`
 	Detach      bool `help:"Return at once instead of following the job."`
