@@ -150,8 +150,10 @@ func (s *Server) forward(ctx context.Context, node, subject string, c call) erro
 	defer release()
 	header := metadata.MD{rpc.HopHeader: {s.ID}, "authorization": metadata.ValueFromIncomingContext(ctx, "authorization")}
 	err = c.there(metadata.NewOutgoingContext(ctx, header), conn)
-	// gRPC's own message has only an address, which an operator could mistake for that of their own connection.
-	if st := status.Convert(err); st.Code() == codes.Unavailable && len(st.Details()) == 0 {
+	st := status.Convert(err)
+	closed := st.Code() == codes.Canceled && ctx.Err() == nil // the pool closes the connections of a link that has broken
+	// An operator could mistake gRPC's own message for one about their own connection.
+	if (closed || st.Code() == codes.Unavailable) && len(st.Details()) == 0 {
 		return model.Errorf(model.OutcomeUnknown, "node %s, which must answer for %s, does not respond; "+
 			`the operation may or may not have been carried out: see "writ cluster status"`, node, subject)
 	}
