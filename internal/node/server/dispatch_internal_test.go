@@ -25,7 +25,7 @@ func TestAForwardedCallOnAClosedConnectionHasAnUnknownOutcome(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &Server{Node: &localnode.Node{ID: "n1"}, Deps: Deps{Pool: pool}}
+	s := &Server{Node: &localnode.Node{ID: "n1"}, Pool: pool}
 	err = s.forward(t.Context(), "n2", "shard 1", call{there: func(ctx context.Context, conn *grpc.ClientConn) error {
 		_ = pool.Close()
 		_, err := nodev1.NewAdminServiceClient(conn).Upgrade(ctx, &nodev1.UpgradeRequest{})
