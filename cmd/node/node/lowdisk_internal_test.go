@@ -2,6 +2,8 @@ package node
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"path/filepath"
 	"testing"
 	"time"
@@ -9,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/base/model"
+	"writ/base/testutil"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -26,6 +29,12 @@ func TestEventsWaitOnALowDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = n.Stop(t.Context()) }()
+	testutil.WaitFor(t, func(context.Context) (_ any, err error) { // no call is routed to the executor before that
+		if n.InitialShards() == 0 {
+			err = errors.New("the node knows no shards")
+		}
+		return nil, err
+	})
 	req := &nodev1.DeliverRequest{ClusterId: n.local.ClusterID(), Rows: []*recordv1.Row{{
 		Source:      &recordv1.Ref{Tenant: "default", Kind: "account", Id: "a"},
 		Destination: &recordv1.Ref{Tenant: "default", Kind: "account", Id: "b"},
