@@ -285,7 +285,7 @@ func testEndingCalls(t *testing.T) {
 	r.writ("sinks settle vendor doubt0 --failed", "exit 1", "give-up")
 	r.writ("sinks give-up vendor doubt0 typo", "exit 1", "nothing was changed")
 	r.writ("sinks give-up vendor --all", "exit 1", "--yes")
-	r.writ("sinks give-up vendor doubt0 --dry-run", "exit 0", "would be given up")
+	r.writ("sinks give-up vendor doubt0 --dry-run", "exit 0", "would be given up", "because of --dry-run")
 	r.writ("sinks give-up vendor", "doubt0", "doubt1", "doubt2")
 	r.writ("sinks give-up vendor --all --yes", "exit 0", "parks")
 	r.writ("sinks check vendor", "exit 0")

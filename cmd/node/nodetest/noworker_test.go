@@ -147,6 +147,21 @@ func TestFunctionsOfOneSinkShareItsOrder(t *testing.T) {
 	})
 }
 
+func TestExplainNamesAMissingWorker(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		m := startMarket(t, 1, parks, sleeps)
+		stop := m.startWorker("only")
+		m.buy("a", "1ms")
+		for _, missing := range []bool{false, true} {
+			told := writ(t, m.Cluster, "explain", "--entity", "purchase/a")
+			if strings.Contains(told, "No worker of app market is connected to n1") != missing {
+				t.Errorf("the worker is missing: %t, but explain says: %s", missing, told)
+			}
+			stop()
+		}
+	})
+}
+
 func TestFailuresNameTheirWorker(t *testing.T) {
 	virtual.Test(t, func(t *testing.T) {
 		m := startMarket(t, 1, parks, sleeps)

@@ -10,6 +10,9 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"writ/base/textutil"
 	"writ/internal/tools/adminclient"
 
@@ -86,6 +89,8 @@ func Gather(ctx context.Context, admin nodev1.AdminServiceClient, q Question) (*
 	for _, s := range x.sagas {
 		found.suspectSaga(s)
 	}
+	found.suspectLanes(first)
+	found.addMissingWorkers(ctx, admin)
 	return found, nil
 }
 
@@ -465,6 +470,9 @@ func (x *explainer) why(l *nodev1.InspectedLane, event *recordv1.Row, there *des
 			lane.GetConfirmed()+1, textutil.Plural(uint64(lane.GetAttempts()), "refused delivery", "refused deliveries"), reason, laneFlags(l))
 	case lane.GetStatus() == recordv1.Lane_PAUSED:
 		return fmt.Sprintf("An operator has paused the lane: %s.", lane.GetReason())
+	case status.Code(there.err) == codes.InvalidArgument:
+		return fmt.Sprintf("Nothing receives it: %s. If that is a sink, define it, and check it with \"writ sinks show %s\".",
+			adminclient.Plain(there.err.Error()), adminclient.ShellWord(l.GetDestination().GetKind()))
 	case there.err != nil:
 		return fmt.Sprintf("The leader of %s does not answer (%v): the event is resent until it does, and this does not count as an attempt.", to, adminclient.Plain(there.err.Error()))
 	case there.seen.GetHungOn() != "":

@@ -11,6 +11,8 @@ import (
 	"writ/internal/tools/adminclient"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -64,6 +66,7 @@ func TestWhyARowWaits(t *testing.T) {
 		"paused":          {laneOf(func(l *recordv1.Lane) { l.Status, l.Reason = recordv1.Lane_PAUSED, "night" }), 0, applied(0), "paused the lane: night"},
 		"refused":         {laneOf(func(l *recordv1.Lane) { l.Attempts, l.Reason = 3, "no" }), 0, applied(0), "The event at position 1 was refused (3 attempts): no"},
 		"does not answer": {laneOf(nil), 0, &destinationView{err: errors.New("no leader")}, "does not answer (no leader)"},
+		"undefined sink":  {laneOf(nil), 0, &destinationView{err: status.Error(codes.InvalidArgument, "not registered")}, "Nothing receives it: not registered. If that is a sink"},
 		"held up":         {laneOf(nil), 0, &destinationView{delay: "it is paused"}, "The lane waits: it is paused."},
 		"skipped": {
 			skipped(recordv1.Lane_PARKED), 0, applied(1),
@@ -101,6 +104,10 @@ func (i inspected) Inspect(_ context.Context, req *nodev1.InspectRequest, _ ...g
 
 func (inspected) Status(context.Context, *nodev1.StatusRequest, ...grpc.CallOption) (*nodev1.StatusResponse, error) {
 	return &nodev1.StatusResponse{}, nil
+}
+
+func (inspected) ListApps(context.Context, *nodev1.ListAppsRequest, ...grpc.CallOption) (*nodev1.ListAppsResponse, error) {
+	return &nodev1.ListAppsResponse{}, nil
 }
 
 func (inspected) CountEvents(context.Context, *nodev1.CountEventsRequest, ...grpc.CallOption) (*nodev1.CountEventsResponse, error) {

@@ -3,6 +3,7 @@ package explain
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -50,9 +51,22 @@ func (e *Explanation) suspectSaga(s *Saga) {
 	}
 }
 
+// addMissingWorkers names the suspects' apps for which a node has no worker.
+func (e *Explanation) addMissingWorkers(ctx context.Context, admin nodev1.AdminServiceClient) {
+	listed, _ := admin.ListApps(ctx, &nodev1.ListAppsRequest{}) // the explanation is still correct if this fails
+	for _, name := range slices.Sorted(maps.Keys(listed.GetApps())) {
+		app := listed.GetApps()[name]
+		workers := app.GetCurrentWorkers()
+		lacking := slices.DeleteFunc(slices.Sorted(maps.Keys(workers)), func(node string) bool { return workers[node] > 0 })
+		if len(lacking) > 0 && slices.ContainsFunc(e.suspects, func(ref *recordv1.Ref) bool { return slices.Contains(app.GetKinds(), ref.GetKind()) }) {
+			e.findings = append(e.findings, newFinding(`No worker of app %s is connected to %s, so its handlers and sink functions cannot run there. See "writ apps list".`,
+				name, strings.Join(lacking, ", ")))
+		}
+	}
+}
+
 // AddFailures adds the recent failures of user code for the entity in question, and for those that it waits for.
 func (e *Explanation) AddFailures(ctx context.Context, monitor nodev1.MonitorServiceClient) {
-	e.suspectLanes(e.Trace)
 	parts, errs := make([]*nodev1.FailuresResponse, len(e.suspects)), make([]error, len(e.suspects))
 	var asking sync.WaitGroup
 	for i, ref := range e.suspects {
