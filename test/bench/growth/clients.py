@@ -1,6 +1,6 @@
-"""Arguments: BINARY OTHER_SDK [SECONDS [ROWS]]. Compares the clients' CPU time per call with those of another version.
+"""Arguments: BINARY OTHER_BINARY OTHER_SDK [SECONDS [ROWS]]. Compares a call's CPU time with that in another version.
 
-Both versions call the same three nodes at the same time, so other work on the machine affects them alike.
+Each version's client calls three nodes of its version. Both run at the same time, so other work affects them alike.
 As a program, this is a client.
 """
 
@@ -16,14 +16,20 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO, Annotated, cast
+from typing import IO, Annotated, NamedTuple, cast
 
 import writ
-from lab import Lab
+from lab import Lab, cpu
 
 ACCOUNTS, THREADS, TASKS, PAIRS = 100_000, 16, 64, 3
 # After this many calls, a client has opened its connections, and Node.js has optimized its code.
 PYTHON_WARM_UP, NODE_WARM_UP = 1000, 5000
+
+
+class Cost(NamedTuple):
+    calls: float
+    client_microseconds: float  # of CPU time for each call
+    nodes_microseconds: float
 
 
 @dataclass
@@ -75,40 +81,47 @@ def serve(name: str) -> None:
             print(calls, time.process_time() - began, flush=True)
 
 
-def run_pair(pair: list[subprocess.Popen[str]], seconds: str) -> list[tuple[float, float]]:
-    """Returns the calls of both versions, and their microseconds per call."""
-    for process in pair:
-        print(seconds, file=process.stdin, flush=True)
-    printed = [map(float, cast(IO[str], process.stdout).readline().split()) for process in pair]
-    return [(calls, 1e6 * used / calls) for calls, used in printed]
+class Version:
+    """A cluster, and a client of the same version."""
+
+    def __init__(self, stack: ExitStack, binary: str, sdk: Path, client: list[str]) -> None:
+        self._lab = Lab(stack, binary, secured=True, shards=8)
+        env = self._lab.env | dict.fromkeys(("SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS"), self._lab.env["WRIT_CA"])
+        env |= {"PYTHONPATH": f"{sdk}/python", "LIBRARY": f"{sdk}/typescript/dist/index.js"}
+        pipe = subprocess.PIPE
+        self._client = stack.enter_context(subprocess.Popen(client, env=env, stdin=pipe, stdout=pipe, text=True))
+
+    def call_for(self, seconds: str) -> Cost:
+        began = cpu(*self._lab.nodes)
+        print(seconds, file=self._client.stdin, flush=True)
+        calls, used = map(float, cast(IO[str], self._client.stdout).readline().split())
+        return Cost(calls, 1e6 * used / calls, 1e6 * (cpu(*self._lab.nodes) - began) / calls)
 
 
-def main(stack: ExitStack, binary: str, other_sdk: str, seconds: str = "4", only: str = "") -> None:
-    lab, sdks = Lab(stack, binary, secured=True), [Path(__file__).parents[3] / "sdk", Path(other_sdk)]
-    lab.env |= dict.fromkeys(("SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS"), lab.env["WRIT_CA"])
+def run_pair(pair: list[Version], seconds: str) -> list[Cost]:
+    with ThreadPoolExecutor() as pool:
+        return list(pool.map(lambda version: version.call_for(seconds), pair))
+
+
+def main(_: ExitStack, binary: str, other_binary: str, other_sdk: str, seconds: str = "8", only: str = "") -> None:
+    versions = [(binary, Path(__file__).absolute().parents[3] / "sdk"), (other_binary, Path(other_sdk).absolute())]
     rows = {
-        "TypeScript (target 0.5)": ["node", str(Path(__file__).with_suffix(".mjs")), str(ACCOUNTS), str(TASKS)],
-        "Python with threads (target 0.7)": [sys.executable, __file__, "Client"],
+        "TypeScript": ["node", str(Path(__file__).with_suffix(".mjs")), str(ACCOUNTS), str(TASKS)],
+        "Python with threads": [sys.executable, __file__, "Client"],
         "Python with asyncio": [sys.executable, __file__, "AsyncClient"],
     }
     for name in filter(re.compile(only).search, rows):
-        with ExitStack() as clients:
-            pair, pipe = [], subprocess.PIPE
-            for sdk in map(os.path.abspath, sdks):
-                env = lab.env | {"PYTHONPATH": f"{sdk}/python", "LIBRARY": f"{sdk}/typescript/dist/index.js"}
-                process = subprocess.Popen(rows[name], env=env, stdin=pipe, stdout=pipe, text=True)
-                pair.append(clients.enter_context(process))
+        with ExitStack() as row:
+            pair = [Version(row, program, sdk, rows[name]) for program, sdk in versions]
             warm_up = NODE_WARM_UP if rows[name][0] == "node" else PYTHON_WARM_UP
             while warm_up > 0:
-                warm_up -= int(min(calls for calls, _ in run_pair(pair, "1")))
-            ratios = []
-            for _ in range(PAIRS):
-                (new_calls, new), (old_calls, old) = run_pair(pair, seconds)
-                ratios.append(new / old)
-                print(
-                    f"{name}: {new:.0f} ÷ {old:.0f} µs = {new / old:.2f}, in {new_calls:.0f} and {old_calls:.0f} calls"
-                )
-            print(f"{name}: median {statistics.median(ratios):.2f}", flush=True)
+                warm_up -= int(min(cost.calls for cost in run_pair(pair, "1")))
+            pairs = [run_pair(pair, seconds) for _ in range(PAIRS)]
+        for figure in Cost._fields:
+            values = [(getattr(new, figure), getattr(old, figure)) for new, old in pairs]
+            median = statistics.median(new / old for new, old in values)
+            each = ", ".join(f"{new:.0f} ÷ {old:.0f} = {new / old:.2f}" for new, old in values)
+            print(f"{name}, {figure}: {each}; median {median:.2f}", flush=True)
 
 
 if __name__ == "__main__":

@@ -28,12 +28,12 @@ def free_addresses(count: int) -> list[str]:
 
 
 class Lab:
-    """Starts a cluster with two shards, and deploys and starts the worker if one is given. The stack stops both.
+    """Starts a cluster, and deploys and starts the worker if one is given. The stack stops both.
 
     The cluster is one open node, or if it is secured three nodes with TLS and tokens.
     """
 
-    def __init__(self, stack: ExitStack, binary: str, *worker: str, secured: bool = False) -> None:
+    def __init__(self, stack: ExitStack, binary: str, *worker: str, secured: bool = False, shards: int = 2) -> None:
         self._stack, self.dir = stack, Path(stack.enter_context(tempfile.TemporaryDirectory()))
         (self.dir / "secrets").mkdir()
         (self.dir / "secrets/hooks").write_bytes(b64encode(SIGNING_KEY))
@@ -43,7 +43,7 @@ class Lab:
         self.url = urls[0]
         self.env = {name: value for name, value in os.environ.items() if not name.startswith("WRIT_")}
         self.env |= {"WRIT_ADDR": ",".join(node["grpc"] for node in nodes.values()), "WRIT_URL": ",".join(urls)}
-        flags = ["--cluster=growth", f"--initial-nodes={','.join(ids)}", "--shards=2", "--http-api=on"]
+        flags = ["--cluster=growth", f"--initial-nodes={','.join(ids)}", f"--shards={shards}", "--http-api=on"]
         flags += [f"--secrets={self.dir}/secrets"]
         if secured:
             keys = self.dir / "keys"

@@ -25,6 +25,7 @@ const (
 	commits         // of entities, for each call; only with -versions
 	memory          // MiB of all nodes at their peaks; only with -versions
 	workerProcessor // seconds of the worker for 1,000 calls; only with -versions
+	eventDelay      // ms; only with -versions and -rate
 	figureCount
 )
 

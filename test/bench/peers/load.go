@@ -36,6 +36,8 @@ type load struct {
 	clients, payload int
 	// settle, if set, waits for the events of a measurement, so that their CPU time counts.
 	settle func(ctx context.Context, commandsPerSecond float64) error
+	// beside, if set, runs while the clients do. It gets the period that is measured, and may report the events' delay.
+	beside func(ctx context.Context, from, to time.Time) (eventDelay float64, _ error)
 
 	done     tally
 	versions []atomic.Int64 // of each account, as far as commands have been answered
@@ -88,6 +90,13 @@ func (l *load) measureFrom(ctx context.Context, via caller, reads float64, from 
 		all[i] = loadClient{load: l, via: via, reads: reads, existing: existing}
 		running.Go(func() error { return all[i].call(calls, next, from, from.Add(l.duration)) })
 	}
+	var delay float64
+	if l.beside != nil {
+		running.Go(func() (err error) {
+			delay, err = l.beside(calls, from, from.Add(l.duration))
+			return err
+		})
+	}
 	err := running.Wait()
 	var total loadClient
 	for _, u := range all {
@@ -106,7 +115,7 @@ func (l *load) measureFrom(ctx context.Context, via caller, reads float64, from 
 	slices.Sort(total.ms)
 	return figures{
 		perSecond: rate, p50: total.ms[n/2], p99: total.ms[n*99/100], longest: total.ms[n-1],
-		processor: 1000 * used / float64(total.calls),
+		processor: 1000 * used / float64(total.calls), eventDelay: delay,
 	}, err
 }
 

@@ -98,7 +98,7 @@ func main() {
 	flag.BoolVar(&o.clients, "clients", false, "measure the Go client, a generated gRPC client and HTTP, in turns with the last release; changes the defaults to -entities 100000 -duration 15s")
 	flag.BoolVar(&o.restate, "restate", false, "measure orders in one worker, in turns with Restate; needs root, and changes the defaults to -warmup 4s -duration 5s")
 	flag.IntVar(&o.partitions, "partitions", 2, "with -restate, the partitions or shards of a single node")
-	flag.BoolVar(&o.versions, "versions", false, "measure orders and commands at the same time as the last release; changes the defaults to -warmup 4s -duration 15s")
+	flag.BoolVar(&o.versions, "versions", false, "measure orders and commands at the same time as the last release; changes the defaults to -entities 100000 -warmup 4s -duration 15s")
 	flag.StringVar(&o.release, "release", "dist/release", "with -versions, a checkout of the last release that has dist/writ and dist/sagas; \".\" is the control")
 	flag.StringVar(&o.wallet, "wallet", "dist/wallet", "the binary of test/bench/wallet; that of the last release has the suffix -release")
 	flag.StringVar(&o.orderNode, "ordernode", "dist/ordernode", "the binary of test/bench/ordernode")
@@ -139,8 +139,8 @@ func main() {
 		flag.Parse()
 	}
 	if o.versions {
-		o.warmup, o.duration = 4*time.Second, 15*time.Second
-		rows = versionRows()
+		o.entities, o.warmup, o.duration = 100_000, 4*time.Second, 15*time.Second
+		rows = versionRows(o)
 		flag.Parse()
 	}
 	entities = o.entities
@@ -157,8 +157,8 @@ func compareOnNetwork(ctx context.Context, o options, rows []row) (err error) {
 	switch {
 	case o.delay < 0 || o.rate < 0:
 		return errors.New("-delay and -rate must not be negative")
-	case (o.restate || o.versions) && o.delay > 0:
-		return errors.New("-restate and -versions run on loopback, so they take no -delay")
+	case o.restate && o.delay > 0:
+		return errors.New("-restate runs on loopback, so it takes no -delay")
 	case (o.restate || o.delay > 0) && os.Getenv(isolatedEnv) == "":
 		return isolate(ctx)
 	case o.restate:

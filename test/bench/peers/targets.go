@@ -22,7 +22,7 @@ func (r results) targets(o options) []target {
 	case o.restate:
 		return r.restateTargets()
 	case o.versions:
-		return r.versionTargets(o.rate)
+		return r.versionTargets(o)
 	case o.workers:
 		return r.workerTargets()
 	case o.clients:

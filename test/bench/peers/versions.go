@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
@@ -17,14 +18,18 @@ import (
 
 // These name the rows of "make bench STAGES=peers-versions".
 const (
-	onThreeNodes  = "three nodes"
-	onOneNode     = "one node"
-	afterWindow   = ", after a window of 10 s"
-	inTypeScript  = ", TypeScript worker"
-	inTurns       = ", in turns"
-	commandsOn    = "plain commands on "
-	withOneClient = "one client on three nodes"
-	onThisVersion = ", " + thisVersion
+	onThreeNodes   = "three nodes"
+	onOneNode      = "one node"
+	afterWindow    = ", after a window of 10 s"
+	inTypeScript   = ", TypeScript worker"
+	inTurns        = ", in turns"
+	commandsOn     = "plain commands on "
+	unaryOn        = "unary commands on "
+	whileKilled    = ", while a node is killed"
+	besideEvents   = ", beside single events"
+	withOneClient  = "one client on three nodes"
+	oneUnaryClient = withOneClient + ", unary commands"
+	onThisVersion  = ", " + thisVersion
 )
 
 // shortWindow is the idempotency window of the row that measures orders beside their cleanup.
@@ -33,9 +38,14 @@ const shortWindow = 10 * time.Second
 // prepare starts a cluster. It returns its load, that load's client, and the audit that must pass afterwards.
 type prepare func(ctx context.Context, r *run) (l *load, via caller, audit func() error, _ error)
 
-func versionRows() []row {
+func versionRows(o options) []row {
+	unaryInTurns := row{unaryOn + onThreeNodes + inTurns, oneAfterAnother(unaryCommands(3))}
+	if o.delay > 0 { // the orders' vendor is on loopback
+		return []row{unaryInTurns}
+	}
 	rows := []row{
 		{onThreeNodes + inGo, together(securedOrders(golang(), 3))},
+		{onThreeNodes + inGo + inTurns, oneAfterAnother(securedOrders(golang(), 3))},
 		{onThreeNodes + inGo + afterWindow, together(besideCleanup(securedOrders(golang(), 3)))},
 		{onThreeNodes + inPython, together(securedOrders(python(), 3))},
 		{onThreeNodes + inTypeScript, together(securedOrders(typeScript(), 3))},
@@ -44,6 +54,14 @@ func versionRows() []row {
 		{onOneNode + inPython + inTurns, oneAfterAnother(securedOrders(python(), 1))},
 		{commandsOn + onThreeNodes, together(securedCommands(3))},
 		{commandsOn + onOneNode, together(securedCommands(1))},
+		{commandsOn + onThreeNodes + whileKilled, oneAfterAnother(whileNodeIsKilled(securedCommands(3)))},
+		{unaryOn + onThreeNodes, together(unaryCommands(3))},
+		{unaryOn + onOneNode, together(unaryCommands(1))},
+		unaryInTurns,
+		{oneUnaryClient, together(fromOneClient(unaryCommands(3)))},
+	}
+	if o.rate > 0 {
+		rows = append(rows, row{unaryOn + onThreeNodes + besideEvents, oneAfterAnother(withEventProbe(unaryCommands(3)))})
 	}
 	for _, l := range languages() {
 		rows = append(rows, row{l.oneClientRow(), together(fromOneClient(securedOrders(l, 3)))})
@@ -62,15 +80,14 @@ func together(start prepare) func(context.Context, *run) (figures, error) {
 	})
 }
 
-// oneAfterAnother is like [together], but leaves one cluster idle while it measures the other. That is fair to a
-// worker that waits for the scheduler more than the other does.
+// oneAfterAnother is like [together], but leaves one cluster idle while it measures the other, in random order. That
+// is fair to a version that waits for the scheduler more than the other does.
 func oneAfterAnother(start prepare) func(context.Context, *run) (figures, error) {
 	return pair(start, func(warmup time.Duration, measure measureVersion) error {
-		if err := measure(0, time.Now().Add(warmup)); err != nil {
-			return fmt.Errorf("%s: %w", thisVersion, err)
-		}
-		if err := measure(1, time.Now().Add(warmup)); err != nil {
-			return fmt.Errorf("%s: %w", lastRelease, err)
+		for _, i := range rand.Perm(2) {
+			if err := measure(i, time.Now().Add(warmup)); err != nil {
+				return fmt.Errorf("%s: %w", []string{thisVersion, lastRelease}[i], err)
+			}
 		}
 		return nil
 	})
@@ -187,11 +204,31 @@ func besideCleanup(start prepare) prepare {
 	}
 }
 
+// whileNodeIsKilled kills the last node when the warm-up ends. The longest wait is then the pause of its shards.
+func whileNodeIsKilled(start prepare) prepare {
+	return func(ctx context.Context, r *run) (*load, caller, func() error, error) {
+		r.duration = time.Second
+		l, via, _, err := start(ctx, r)
+		if err == nil {
+			last := len(r.nodes) - 1
+			victim := r.nodes[last]
+			r.processes, r.nodes, r.http, l.settle = r.processes[:last], r.nodes[:last], r.http[:last], nil
+			context.AfterFunc(ctx, victim.Kill) // also if the load never begins
+			l.beside = func(ctx context.Context, from, _ time.Time) (float64, error) {
+				syncutil.Sleep(ctx, time.Until(from))
+				victim.Kill()
+				return 0, nil
+			}
+		}
+		return l, via, func() error { return nil }, err // an audit needs all replicas
+	}
+}
+
 // firstReports is how long a new worker may need to tell all nodes that it keeps its results. Until then, most calls go
 // through their ledgers.
 const firstReports = 2 * time.Second
 
-// fromOneClient is for counting commits, which no two orders then share. That needs no warm-up.
+// fromOneClient is for a lone call's latency and commits, which no two calls then share. That needs no warm-up.
 func fromOneClient(start prepare) prepare {
 	return func(ctx context.Context, r *run) (*load, caller, func() error, error) {
 		r.warmup, r.duration = 0, r.duration/3
@@ -221,7 +258,11 @@ func (r results) pairTable(rows []row) string {
 		title            string
 	}{
 		{perSecond, 0, "per second"},
-		{processor, 2, "servers' CPU per call, ms"},
+		{p50, 2, "p50, ms"},
+		{p99, 1, "p99, ms"},
+		{longest, 0, "longest, ms"},
+		{eventDelay, 1, "events' delay, ms"},
+		{processor, 3, "servers' CPU per call, ms"},
 		{workerProcessor, 2, "worker's CPU per call, ms"},
 		{commits, 2, "commits per call"},
 		{memory, 0, "nodes' peak memory, MiB"},
@@ -260,23 +301,30 @@ func cell(ratio float64, format string, args ...any) string {
 	return fmt.Sprintf(format, args...)
 }
 
-// versionTargets judges only the memory at a fixed rate.
-func (r results) versionTargets(rate int) []target {
+// versionTargets returns the targets of this version against 0.13.0.
+func (r results) versionTargets(o options) []target {
 	of := func(name, what string, figure int, sign string, bound float64) target {
 		return target{name + ": " + what + " ÷ last release", r.pairRatio(name, figure), sign, bound}
 	}
-	targets := []target{of(onThreeNodes+inGo, "nodes' memory", memory, "≤", 0.65)}
-	if rate > 0 {
-		return targets
+	const unary = unaryOn + onThreeNodes
+	switch {
+	case o.delay > 0:
+		return []target{of(unary+inTurns, "throughput", perSecond, "≥", 0.95)}
+	case o.rate > 0:
+		return []target{of(unary+besideEvents, "p99", p99, "≤", 1.2), of(unary+besideEvents, "events' delay", eventDelay, "≤", 1.2)}
 	}
-	targets = append(targets,
-		of(onThreeNodes+inGo, "throughput", perSecond, "≥", 0.97),
-		of(onOneNode+inPython+inTurns, "throughput", perSecond, "≥", 1.3),
-		of(onOneNode+inPython, "worker's CPU time", workerProcessor, "≤", 0.75),
+	targets := []target{
+		of(unary, "servers' CPU time", processor, "≤", 0.8),
+		of(unary, "nodes' memory", memory, "≤", 1.1),
+		of(unary+inTurns, "throughput", perSecond, "≥", 1.15),
+		of(unaryOn+onOneNode, "servers' CPU time", processor, "≤", 0.9),
+		of(onThreeNodes+inGo, "throughput", perSecond, "≥", 1.05),
 		of(onThreeNodes+inPython, "worker's CPU time", workerProcessor, "≤", 0.85),
 		of(onThreeNodes+inTypeScript, "worker's CPU time", workerProcessor, "≤", 0.8),
-		of(commandsOn+onOneNode, "throughput", perSecond, "≥", 0.95),
-	)
+		of(oneUnaryClient, "p50", p50, "≤", 1.05),
+		of(golang().oneClientRow(), "p50", p50, "≤", 1.05),
+		of(commandsOn+onThreeNodes+whileKilled, "longest wait", longest, "≤", 1.1),
+	}
 	for _, l := range languages() {
 		name := l.oneClientRow()
 		targets = append(targets, target{name + ": commits per order", r.median(name+onThisVersion, commits), "≤", 5.5})
