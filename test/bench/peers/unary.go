@@ -16,16 +16,7 @@ import (
 )
 
 // unaryCommands is the standard load on an open cluster, in unary calls to random nodes.
-func unaryCommands(nodes int) prepare {
-	return func(ctx context.Context, r *run) (*load, caller, func() error, error) {
-		l, audit, err := loadOnWrit(ctx, r, nodes, payload)
-		if err != nil {
-			return nil, nil, nil, err
-		}
-		via, err := viaGRPC(ctx, r)
-		return l, via, audit, err
-	}
-}
+func unaryCommands(nodes int) prepare { return standardLoad(nodes, viaGRPC) }
 
 // withEventProbe also times single events beside unary commands.
 func withEventProbe(start prepare) prepare {

@@ -179,11 +179,17 @@ func securedCommands(nodes int) prepare {
 		if err := r.secure(ctx); err != nil {
 			return nil, nil, nil, err
 		}
+		return standardLoad(nodes, viaGo)(ctx, r)
+	}
+}
+
+func standardLoad(nodes int, client connect) prepare {
+	return func(ctx context.Context, r *run) (*load, caller, func() error, error) {
 		l, audit, err := loadOnWrit(ctx, r, nodes, payload)
 		if err != nil {
 			return nil, nil, nil, err
 		}
-		via, err := viaGo(ctx, r)
+		via, err := client(ctx, r)
 		return l, via, audit, err
 	}
 }
