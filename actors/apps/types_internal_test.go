@@ -2,6 +2,7 @@ package apps
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -100,4 +101,47 @@ func TestTypesOfAnOldDeploy(t *testing.T) {
 	deploy("x", "", false)
 	deploy("y", `loses the member "x"`, false)
 	deploy("x", "[]", true)
+}
+
+func TestOnlyJSONInputIsWarnedOfMissingDefaults(t *testing.T) {
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	builder, state := Builder{NewRegistry: model.NewRegistry}, &nodev1.MetaState{ActiveFormat: format.Max}
+	rules := Rules{builder, func(*nodev1.MetaState, *model.Registry) error { return nil }}
+	judge := func(given bool) (*schema.Report, *nodev1.AppVersion) {
+		field := fmt.Sprintf(`int64 n = 1 [(writ.schema.v1.field) = {given: %t}];`, given)
+		enum := fmt.Sprintf(`string e = 2 [(writ.schema.v1.field) = {given: %t, members: {value: "x"}, default: "x"}];`, given)
+		source := fmt.Sprintf(`syntax = "proto3"; package a; import "writ/schema/v1/options.proto";
+			message State {%[1]s} message Event {%[1]s} message Request {%[1]s} message Query {%[1]s} message Line {%[1]s}
+			message Command { repeated Line lines = 1; } message Receipt {%[1]s %[2]s}`, field, enum)
+		app, err := manifest.Parse(fmt.Appendf(nil, `{"app": "a", "protos": {"a.proto": %q}, "kinds": [{"name": "k", "state": "a.State", "events": ["a.Event"],
+			"commands": [{"message": "a.Command", "reply": "a.State"}], "queries": [{"message": "a.Query", "reply": "a.State"}],
+			"sinks": [{"name": "s", "request": "a.Request", "reply": "a.Receipt"}]}]}`, source))
+		check(err)
+		v := &Version{App: app, Definitions: app.Kinds(nil)}
+		registry, err := builder.Build(v)
+		check(err)
+		report, stored, err := v.Judge(schema.Cluster{History: schema.Load(state.GetSchemaHistory()), Format: format.Max}, registry, state.GetApps()["a"].GetCurrent())
+		check(err)
+		return report, stored
+	}
+	_, stored := judge(false)
+	check(rules.Change(state, &nodev1.DeployRequest{App: "a", Change: &nodev1.DeployRequest_Version{Version: stored}, MinWorkers: 1}))
+	report, _ := judge(true)
+	var got []string
+	for _, change := range report.Changes {
+		got = append(got, change.Subject+": "+change.Text)
+	}
+	want := []string{
+		"a.Line: field 1 (n) has no default, so commands and queries in JSON must give it",
+		"a.Query: field 1 (n) has no default, so commands and queries in JSON must give it",
+		"a.Receipt: field 2 (e) has no default, so a sink's reply must give it",
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("the changes are %q, want %q", got, want)
+	}
 }

@@ -294,7 +294,7 @@ func (c *check) messages() error {
 				walk.changes = append(walk.changes, d.changes...)
 			}
 		}
-		if walk.changes, err = c.judgeValues(walk.changes); err != nil {
+		if walk.changes, err = c.judgeValues(c.judgeGiven(walk.changes)); err != nil {
 			return err
 		}
 		inJSON := c.storedAsJSON(from.messages)

@@ -60,6 +60,8 @@ type Change struct {
 	reserved [2]string
 	// restricts is the new version's field if that allows fewer values. The stored values then decide the verdict.
 	restricts protoreflect.FieldDescriptor
+	// mustBeGiven is the new version's field if JSON can no longer omit it.
+	mustBeGiven protoreflect.FieldDescriptor
 	// undeclaredName is the new version's field or enum value if that has another name, and does not declare the former one.
 	undeclaredName protoreflect.Descriptor
 	// ofLibrary is set if another version of the worker library would cause the change in unchanged code.

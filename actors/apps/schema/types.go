@@ -48,7 +48,7 @@ func (d *diff) compareDeclared(was, is protoreflect.FieldDescriptor) {
 		d.field(false, was, "becomes required").so("commands and queries without it are refused")
 	}
 	if to.GetGiven() && !from.GetGiven() && !from.GetRequired() {
-		d.field(false, was, "has no default").so("commands and queries in JSON must give it")
+		d.field(false, was, "has no default").so("commands and queries in JSON must give it").mustBeGiven = is
 	}
 	for i := first; i < len(d.changes); i++ {
 		d.changes[i].ofLibrary = (from.Field == nil) != (to.Field == nil) && was.HasPresence() == is.HasPresence()
@@ -174,6 +174,34 @@ func (c *check) judgeValues(changes []Change) ([]Change, error) {
 	c.report.Add(Change{Subject: "app " + c.program, Text: "only one of its two versions has a library that reports the types, members and defaults of fields, " +
 		"so they were not compared; do not change them in this deploy"})
 	return slices.DeleteFunc(changes, func(change Change) bool { return change.ofLibrary }), nil
+}
+
+// judgeGiven keeps the warnings about fields without a default only for messages that arrive as JSON. Those are commands
+// and queries, and the replies of sinks, which must give only their enums.
+func (c *check) judgeGiven(changes []Change) (kept []Change) {
+	inputs, replies := messageSet{}, messageSet{}
+	for _, def := range c.own {
+		for _, name := range def.Commands() {
+			inputs.add(def.Command(name).Type.Descriptor())
+		}
+		for _, name := range def.Queries() {
+			inputs.add(def.Query(name).Type.Descriptor())
+		}
+		for _, name := range def.SinkReplies {
+			replies.add(messageIn(c.registry, name))
+		}
+	}
+	for _, change := range changes {
+		switch f := change.mustBeGiven; {
+		case f == nil || inputs[f.Parent().FullName()] != nil:
+		case replies[f.Parent().FullName()] != nil && fieldtype.IsEnum(f):
+			change.so("a sink's reply must give it")
+		default:
+			continue
+		}
+		kept = append(kept, change)
+	}
+	return kept
 }
 
 // badValues returns the stored values that do not fit the new version. It reads the cluster's data only once.
