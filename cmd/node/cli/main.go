@@ -194,11 +194,11 @@ var noDuration = regexp.MustCompile(`expected duration but got ("[^"]*"): time: 
 
 // parse parses the arguments and runs the subcommand that they select.
 func parse(ctx context.Context, parser *kong.Kong, args []string, std streams) error {
-	tokens, err := readSettings(parser.Stderr)
-	if err != nil {
-		return err
-	}
+	tokens, unreadable := readSettings(parser.Stderr)
 	parsed, err := parser.Parse(args)
+	if unreadable != nil && (err != nil || !createsTokens(parsed)) {
+		return unreadable
+	}
 	if err != nil {
 		text := negative.ReplaceAllString(suggest(err), "$1 is $2: it must not be negative")
 		text = noDuration.ReplaceAllString(text, "$1 is not a duration: give hours, minutes or seconds with their unit, e.g. 48h, 30m or 90s")

@@ -80,6 +80,16 @@ func readSecret(path string) (string, error) {
 	return value, err
 }
 
+// createsTokens reports whether the selected subcommand creates tokens, so that WRIT_TOKEN_FILE may not exist yet.
+func createsTokens(parsed *kong.Context) bool {
+	switch parsed.Selected().Target.Addr().Interface().(type) {
+	case *securityInitCommand, *tokenCommand:
+		return true
+	default:
+		return false
+	}
+}
+
 // tokenFollower is a subcommand that uses the later contents of WRIT_TOKEN_FILE.
 type tokenFollower interface {
 	followToken(*credential.Token)

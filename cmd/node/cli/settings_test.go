@@ -88,6 +88,13 @@ func TestMalformedTokenFileFailsOnlyItsUse(t *testing.T) {
 	}
 }
 
+func TestTokensAreCreatedBeforeTheirFileExists(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "credentials")
+	t.Setenv("WRIT_TOKEN_FILE", filepath.Join(dir, "tokens", "admin"))
+	call(t, "security", "token").says(t, 0)
+	call(t, "security", "init", "--dir", dir, "n1").says(t, 0)
+}
+
 // TestSettingsRefused covers what cannot be meant.
 func TestSettingsRefused(t *testing.T) {
 	empty := filepath.Join(t.TempDir(), "empty")
