@@ -67,7 +67,13 @@ func TestWhyARowWaits(t *testing.T) {
 		"refused":         {laneOf(func(l *recordv1.Lane) { l.Attempts, l.Reason = 3, "no" }), 0, applied(0), "The event at position 1 was refused (3 attempts): no"},
 		"does not answer": {laneOf(nil), 0, &destinationView{err: errors.New("no leader")}, "does not answer (no leader)"},
 		"undefined sink":  {laneOf(nil), 0, &destinationView{err: status.Error(codes.InvalidArgument, "not registered")}, "Nothing receives it: not registered. If that is a sink"},
-		"held up":         {laneOf(nil), 0, &destinationView{delay: "it is paused"}, "The lane waits: it is paused."},
+		"parked for an undefined sink": {
+			laneOf(func(l *recordv1.Lane) {
+				l.Status, l.ParkCode = recordv1.Lane_PARKED, recordv1.Park_UNDEFINED_DESTINATION
+			}), 0,
+			&destinationView{err: status.Error(codes.InvalidArgument, "not registered")}, "is a sink, define it, and the lane continues by itself",
+		},
+		"held up": {laneOf(nil), 0, &destinationView{delay: "it is paused"}, "The lane waits: it is paused."},
 		"skipped": {
 			skipped(recordv1.Lane_PARKED), 0, applied(1),
 			"The lane waits: event 10 was skipped by an operator, and the lane is stopped until you run \"writ lanes replay --tenant default --entity account/a --destination account/b\".",
@@ -92,7 +98,8 @@ func TestWhyARowWaits(t *testing.T) {
 // inspected is a fake admin client that answers Inspect from a map, by entity id.
 type inspected struct {
 	nodev1.AdminServiceClient
-	by map[string]*nodev1.InspectResponse
+	by   map[string]*nodev1.InspectResponse
+	apps map[string]*nodev1.AppInfo
 }
 
 func (i inspected) Inspect(_ context.Context, req *nodev1.InspectRequest, _ ...grpc.CallOption) (*nodev1.InspectResponse, error) {
@@ -106,8 +113,19 @@ func (inspected) Status(context.Context, *nodev1.StatusRequest, ...grpc.CallOpti
 	return &nodev1.StatusResponse{}, nil
 }
 
-func (inspected) ListApps(context.Context, *nodev1.ListAppsRequest, ...grpc.CallOption) (*nodev1.ListAppsResponse, error) {
-	return &nodev1.ListAppsResponse{}, nil
+func (i inspected) ListApps(context.Context, *nodev1.ListAppsRequest, ...grpc.CallOption) (*nodev1.ListAppsResponse, error) {
+	return &nodev1.ListAppsResponse{Apps: i.apps}, nil
+}
+
+func TestSilentNodeLacksNoWorker(t *testing.T) {
+	t.Parallel()
+	e := &Explanation{suspects: []*recordv1.Ref{{Kind: "order"}}}
+	e.addMissingWorkers(t.Context(), inspected{apps: map[string]*nodev1.AppInfo{"shop": {
+		Kinds: []string{"order"}, CurrentWorkers: map[string]uint32{"n1": 1, "n2": 0, "n3": 0}, Problems: map[string]string{"n3": "the node does not answer"},
+	}}})
+	if got := fmt.Sprint(*e.findings[0]); !strings.Contains(got, "n2") || strings.Contains(got, "n3") {
+		t.Errorf("the finding is %s, want only n2", got)
+	}
 }
 
 func (inspected) CountEvents(context.Context, *nodev1.CountEventsRequest, ...grpc.CallOption) (*nodev1.CountEventsResponse, error) {

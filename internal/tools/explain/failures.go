@@ -51,13 +51,14 @@ func (e *Explanation) suspectSaga(s *Saga) {
 	}
 }
 
-// addMissingWorkers names the suspects' apps for which a node has no worker.
+// addMissingWorkers names the suspects' apps for which a node has no worker. It leaves out a node with another problem,
+// because one that does not answer counts no workers either.
 func (e *Explanation) addMissingWorkers(ctx context.Context, admin nodev1.AdminServiceClient) {
 	listed, _ := admin.ListApps(ctx, &nodev1.ListAppsRequest{}) // the explanation is still correct if this fails
 	for _, name := range slices.Sorted(maps.Keys(listed.GetApps())) {
 		app := listed.GetApps()[name]
 		workers := app.GetCurrentWorkers()
-		lacking := slices.DeleteFunc(slices.Sorted(maps.Keys(workers)), func(node string) bool { return workers[node] > 0 })
+		lacking := slices.DeleteFunc(slices.Sorted(maps.Keys(workers)), func(node string) bool { return workers[node] > 0 || app.GetProblems()[node] != "" })
 		if len(lacking) > 0 && slices.ContainsFunc(e.suspects, func(ref *recordv1.Ref) bool { return slices.Contains(app.GetKinds(), ref.GetKind()) }) {
 			e.findings = append(e.findings, newFinding(`No worker of app %s is connected to %s, so its handlers and sink functions cannot run there. See "writ apps list".`,
 				name, strings.Join(lacking, ", ")))
