@@ -21,6 +21,11 @@ class Programs(unittest.TestCase):
     def test_locals(self) -> None:
         self.check("locals.py")
 
+    def test_older_python_is_refused(self) -> None:
+        program = "import builtins, pkgutil; del builtins.frozendict; import writ"  # pkgutil needs it too
+        done = subprocess.run([sys.executable, "-c", program], cwd=HERE.parent, capture_output=True, text=True)
+        self.assertIn("ImportError: writ needs Python 3.15", done.stderr)
+
     def test_startup(self) -> None:
         self.check("startup.py")
 

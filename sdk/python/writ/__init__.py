@@ -7,7 +7,11 @@ AsyncClient has the same methods for asyncio. App declares kinds and runs their 
 The package needs only the standard library.
 """
 
+import builtins as _builtins
 from pkgutil import extend_path as _extend_path
+
+if not hasattr(_builtins, "frozendict"):  # a project has a copy of this package, so pip has not checked the version
+    raise ImportError("writ needs Python 3.15 or later: upgrade the interpreter")
 
 from ._app import App
 from ._async import AsyncClient
