@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"testing"
 
 	"writ/base/system"
@@ -20,7 +21,7 @@ func TestMkdirAll(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if info, err := os.Stat(deep); err != nil || info.Mode().Perm() != 0o750 {
+	if info, err := os.Stat(deep); err != nil || info.Mode().Perm() != 0o750 && runtime.GOOS != "windows" {
 		t.Errorf("%v, %v", info, err)
 	}
 	file := filepath.Join(dir, "file")

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"runtime"
 	"testing"
 
 	"writ/base/system"
@@ -58,7 +59,7 @@ func TestTryLock(t *testing.T) {
 	for i, c := range []struct {
 		f    *os.File
 		want bool
-	}{{first, true}, {second, false}, {first, true}} {
+	}{{first, true}, {second, false}, {first, runtime.GOOS != "windows"}} { // on Unix, bbolt locks the same open file again
 		if got, err := system.TryLock(c.f); err != nil || got != c.want {
 			t.Errorf("try %d: %v, %v, want %v", i, got, err, c.want)
 		}
@@ -85,5 +86,8 @@ func TestMap(t *testing.T) {
 	got := make([]byte, 4)
 	if _, err := f.ReadAt(got, 100); err != nil || string(got) != "text" {
 		t.Errorf("%q, %v", got, err)
+	}
+	if err := system.Unmap(m); err != nil {
+		t.Error(err)
 	}
 }

@@ -68,7 +68,9 @@ class Machine:
             "WINEDEBUG": "-all",
             "WINEDLLOVERRIDES": "mscoree,mshtml=;winemenubuilder.exe=d",
             "no_proxy": "*",
-            "PIP_IGNORE_REQUIRES_PYTHON": "1",  # see PYTHON_WINE_VERSION in scripts/versions
+            # These two are for PYTHON_WINE_VERSION in scripts/versions.
+            "PIP_IGNORE_REQUIRES_PYTHON": "1",
+            "PYTHONPATH": windows_path(TREE / "test/platforms/older-python"),
         }
         (self.home / "prefix").mkdir()
         self._host("wineserver", "--persistent")
