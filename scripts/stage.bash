@@ -121,8 +121,8 @@ with_docker() {
 }
 
 # chaos_tests PATTERN prints what each case did and measured. The cases that run side by side wait most of the time:
-# six of them keep two cores busy.
-chaos_tests() { go test -v -vet=off -count=1 -parallel 6 -timeout=30m -run "$1" ./test/chaos | results; }
+# six of them keep two cores busy. With an empty build cache, they also compile several earlier releases.
+chaos_tests() { go test -v -vet=off -count=1 -parallel 6 -timeout=1h -run "$1" ./test/chaos | results; }
 
 # combined_tests FLAG... changes Go's runtime, and therefore needs one particular release of Go.
 combined_tests() {

@@ -30,8 +30,8 @@ const (
 	// exitSkipped is the exit status of a process whose test was skipped.
 	exitSkipped = 77
 	// hangTimeout is real time. Virtual time stops while a goroutine spins, or waits for a mutex or for a
-	// real socket.
-	hangTimeout = 3 * time.Minute
+	// real socket. The longest test needs a minute of CPU time, and shares the machine with dozens of processes.
+	hangTimeout = 10 * time.Minute
 )
 
 // Test runs f in virtual time, in parallel with other tests. It uses a process of its own, because the
