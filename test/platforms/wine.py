@@ -68,9 +68,7 @@ class Machine:
             "WINEDEBUG": "-all",
             "WINEDLLOVERRIDES": "mscoree,mshtml=;winemenubuilder.exe=d",
             "no_proxy": "*",
-            # These two are for PYTHON_WINE_VERSION in scripts/versions.
-            "PIP_IGNORE_REQUIRES_PYTHON": "1",
-            "PYTHONPATH": windows_path(TREE / "test/platforms/older-python"),
+            "PIP_IGNORE_REQUIRES_PYTHON": "1",  # see PYTHON_WINE_VERSION in scripts/versions
         }
         (self.home / "prefix").mkdir()
         self._host("wineserver", "--persistent")
