@@ -136,18 +136,17 @@ func TestProcessMigration(t *testing.T) {
 		m.upgrade("n2")
 		m.finish()
 	})
-	t.Run("stopped one by one, against the manual", func(t *testing.T) {
+	t.Run("one is upgraded alone, against the manual", func(t *testing.T) {
 		onlyLong(t)
 		m := startMigration(t, ProcessConfig{})
-		for i, node := range all {
-			_, _, err := m.cluster.Stop(within(t, time.Minute), node)
-			must(t, err)
-			m.upgrade(node)
-			if i == 0 {
-				m.awaitLog(node, "stop those of the older version")
-			}
-			m.deposits(within(t, time.Minute), node+"-", 32)
-		}
+		_, _, err := m.cluster.Stop(within(t, time.Minute), "n1")
+		must(t, err)
+		m.upgrade("n1")
+		m.refuses("n1", "is running in format 1")
+		m.run(m.first, "n1")
+		must(t, AwaitReady(within(t, time.Minute), m.cluster, "n1"))
+		m.kill(all...)
+		m.upgrade(all...)
 		m.finish()
 	})
 	t.Run("trimmed, and one is far behind", func(t *testing.T) {
