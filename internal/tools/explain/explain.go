@@ -467,7 +467,7 @@ func (x *explainer) why(l *nodev1.InspectedLane, event *recordv1.Row, there *des
 		return fmt.Sprintf("The lane is parked at position %d: %s.", lane.GetConfirmed()+1, lane.GetReason())
 	case record.AwaitsDefinition(l.GetDestination().GetKind(), lane) && status.Code(there.err) == codes.InvalidArgument:
 		return fmt.Sprintf("Nothing receives it, so the lane is parked. If %[1]s is a sink, define it, and the lane continues by itself: see \"writ sinks show %[1]s\". "+
-			"If it is a kind, deploy it, and run \"writ lanes replay %[2]s\".", adminclient.ShellWord(l.GetDestination().GetKind()), laneFlags(l))
+			"Otherwise it is stopped until you run \"writ lanes replay %[2]s\" or \"writ lanes skip %[2]s\".", adminclient.ShellWord(l.GetDestination().GetKind()), laneFlags(l))
 	case lane.GetStatus() == recordv1.Lane_PARKED:
 		return fmt.Sprintf("The lane is parked at position %d after %s: %s. It is stopped until you run \"writ lanes replay %[4]s\" or \"writ lanes skip %[4]s\".",
 			lane.GetConfirmed()+1, textutil.Plural(uint64(lane.GetAttempts()), "refused delivery", "refused deliveries"), reason, laneFlags(l))
