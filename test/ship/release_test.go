@@ -54,10 +54,11 @@ func TestModules(t *testing.T) {
 		directory = "export GOPROXY=file://$HERE/writ/dist/goproxy,$CACHE; "
 		replace   = "go mod edit -require writ@v0.0.0 -replace writ=%s@$TAG; go mod tidy"
 		dotted    = "git.invalid/Team/writ.git"
+		get       = "go get " + dotted + "@%s; go mod tidy"
 	)
 	use(t, sh, "writ", git+fmt.Sprintf(replace, "git.invalid/writ.git"))
 	use(t, sh, "writ", directory+fmt.Sprintf(replace, "writ.invalid/writ"))
-	if a, b := use(t, sh, dotted, git+"go get "+dotted+"@$TAG"), use(t, sh, dotted, directory+"go get "+dotted+"@latest"); a != b {
+	if a, b := use(t, sh, dotted, git+fmt.Sprintf(get, "$TAG")), use(t, sh, dotted, directory+fmt.Sprintf(get, "latest")); a != b {
 		t.Errorf("one version has two checksums:\n%s\n%s", a, b)
 	}
 	// All imports resolve, and keys of stored data are as they were.
