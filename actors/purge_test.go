@@ -320,6 +320,36 @@ func TestPurgeFencesADeliveryDuringThePass(t *testing.T) {
 	})
 }
 
+// A late copy of the request to remove a mark is confirmed, and changes nothing.
+func TestLatePurgeKeepsTheMarkOfANewLane(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
+		order, ledger := ref("order", "1"), ref("ledger", "all")
+		var removal, delivery atomic.Pointer[nodev1.DeliverRequest]
+		w := newWorld(t, worldConfig{kinds: purgeKinds(entity.PurgeDeleted())})
+		w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+			switch {
+			case req.GetPurge().GetStep() == recordv1.Purge_REMOVE_MARK:
+				removal.Store(req)
+			case req.GetPurge() == nil:
+				delivery.Store(req)
+			}
+			return deliver()
+		})
+		w.must(order, "old", &num{Value: 1})
+		pause(time.Second)
+		w.queueLane(order, ledger)
+		pause(10 * purgeWindow)
+		w.must(order, "new", &num{Value: 2})
+		pause(time.Second)
+		_, err := w.rt.Deliver(t.Context(), removal.Load())
+		noError(t, err)
+		_, _ = w.rt.Deliver(t.Context(), delivery.Load())
+		if got, _ := w.read(ledger); got != 3 {
+			t.Errorf("after late copies the ledger has %d, want 3", got)
+		}
+	})
+}
+
 // The source has seen the old lane, and begins the new one with more rows than the old one had.
 func TestPurgedLaneBeginsAgainWithSeveralRows(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
