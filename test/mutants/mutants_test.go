@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// timeout bounds one run of a test binary. A timeout alone does not count as catching a mutant,
+// timeout bounds the tests of one mutant. A timeout alone does not count as catching a mutant,
 // because a starved test would time out too.
 const timeout = 3 * time.Minute
 
@@ -78,7 +78,8 @@ func TestEveryMutantIsCaught(t *testing.T) {
 				tests = append(tests, c.Tests)
 			}
 			// A test that fails without a mutant proves nothing.
-			baseline, err := run(t, binary, dir, "", "-test.v", "-test.run", anchor(strings.Join(tests, "|")))
+			limit := timeout * time.Duration(len(tests))
+			baseline, err := run(t, binary, dir, "", "-test.v", "-test.timeout", limit.String(), "-test.run", anchor(strings.Join(tests, "|")))
 			if err != nil {
 				t.Fatalf("the tests must pass without a mutant: %v\n%s", err, baseline)
 			}
@@ -230,7 +231,7 @@ func build(t *testing.T, overlay, dir string, tags ...string) string {
 
 func run(t *testing.T, binary, dir, mutant string, args ...string) (string, error) {
 	t.Helper()
-	cmd := command(t.Context(), binary, dir, mutant, append(args, "-test.timeout", timeout.String())...)
+	cmd := command(t.Context(), binary, dir, mutant, append([]string{"-test.timeout", timeout.String()}, args...)...)
 	cmd.Env = append(cmd.Env, "WRIT_LONG=") // the long forms of some tests take more than the timeout
 	output, err := cmd.CombinedOutput()
 	return string(output), err
