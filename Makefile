@@ -107,7 +107,7 @@ chaos: ## Inject faults into real processes, and audit the data
 # - console: Chromium cancels its requests whenever Docker adds or removes a network interface.
 first-checks := -check-generate -compat -chart -lint-sdk -docs -lint
 last-checks  := +pages +projects +console +race
-ci-faults    := test-16k test-next test-peers -power-cuts -sim test-release chaos-quick -combined faults compose $(addprefix -,$(side-lints))
+ci-faults    := test-16k test-next -power-cuts -sim test-release chaos-quick -combined faults compose $(addprefix -,$(side-lints))
 # .ci/run runs "make test", and then ci-rest. The hosted CI has one job each for ci-tests, ci-faults and ci-checks.
 ci-rest      := $(first-checks) +test-rest $(ci-faults) +test-slow $(last-checks)
 ci-tests     := +test +test-rest +test-slow
@@ -128,7 +128,7 @@ ci: ## Run all that a change must pass (STAGES='lint race')
 # packages with fuzz tests, of the removed syncs, and of the long tests' fixed seeds.
 NIGHT ?= $(shell date -u +%u)
 all-nights := +chaos-alone +timing +soak-short +chaos-beside +compose faults -combined long -sim -power-cuts mutants \
-  -fuzz -model ship machines new-postgres kubernetes signon test-ecosystem portable -cross wine arm64 race
+  -fuzz -model ship machines new-postgres kubernetes signon test-ecosystem test-peers portable -cross wine arm64 race
 tonight     = $(call select,$(all-nights),$(filter-out $(if $(filter 7,$(NIGHT)),mutants),$(all-nights)))
 
 # The second S3 server and the old release of NATS take minutes to build.
