@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"writ/base/format"
+	recordv1 "writ/proto/writ/record/v1"
 )
 
 func TestRounds(t *testing.T) {
@@ -212,17 +213,18 @@ func TestALoneClientDoesNotWaitForPeers(t *testing.T) {
 				return r
 			}))
 		}
-		record, waits := commitOf("a", 0, "k"), 0
+		record := func() *recordv1.Record { return commitOf("a", 0, "k") } // Propose writes to its record
+		waits := 0
 		for range commands {
 			l, done := leaders[1+roll(shards-1)], make(chan error, 1)
 			if _, wait := shared.expect(true); wait > 0 {
 				waits++
 			}
-			l.Propose(record, func(err error) { done <- err })
+			l.Propose(record(), func(err error) { done <- err })
 			if err := <-done; err != nil {
 				t.Error(err)
 			}
-			leaders[0].Propose(record, func(error) { l.ProposeWithin(100*time.Millisecond, record, func(error) {}) })
+			leaders[0].Propose(record(), func(error) { l.ProposeWithin(100*time.Millisecond, record(), func(error) {}) })
 			<-time.After(200 * time.Microsecond) // the answer and the next command are on their way
 		}
 		t.Logf("seed %d: %d of %d commands have waited for a peer", seed, waits, commands)
