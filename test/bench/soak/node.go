@@ -126,7 +126,7 @@ func (n *node) wrapper() (args []string) {
 	limit := strconv.Itoa(n.memoryMB) + "m"
 	args = append(args, "docker", "run", "--name", n.name(), "--memory", limit, "--memory-swap", limit, "--network", "host",
 		"--user", fmt.Sprint(os.Getuid(), ":", os.Getgid()), "-v", n.root+":"+n.root, "-v", n.writ+":"+n.writ+":ro")
-	for _, variable := range n.env {
+	for _, variable := range append(process.Throwaway(), n.env...) { // a container inherits nothing
 		args = append(args, "--env", variable)
 	}
 	return append(args, n.name())
