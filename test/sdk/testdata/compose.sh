@@ -5,6 +5,7 @@ set -euo pipefail
 work=$1 language=$2 tree=$(cd ../.. && pwd) at=127.$((100 + RANDOM % 100)).$((RANDOM % 256)).$((1 + RANDOM % 254))
 export WRIT_IMAGE=writ:compose-test-$$ COMPOSE_PROJECT_NAME=writ-compose-test-$$ WRIT_ADDR=$at:7400 PATH=$work:$PATH
 if [ -n "${WRIT_NODE-}" ]; then cp "$WRIT_NODE" "$work/writ"; else CGO_ENABLED=0 go build -o "$work/writ" ../../cmd/writ; fi
+echo $$ >>"$work/writ" # tests share no layer, because removing an image breaks a build that uses its layers
 # finish removes the containers quietly, so that the output of a failure ends with its cause.
 finish() {
 	local status=$? command=$BASH_COMMAND
@@ -27,6 +28,7 @@ cd "$work/shop"
 umask 022
 chmod -R a+rX .
 sed -i "s/127.0.0.1:7/$at:7/g" docker-compose.yml
+sed -i "/^FROM scratch/a LABEL test=$$" Dockerfile # for the same reason, in Go's image, which has another binary
 if [ "$language" != go ]; then
 	sed -i "s#^FROM .*#FROM $WRIT_IMAGE#" Dockerfile
 	python=$(python3 -c 'import os, sys; print(os.path.realpath(sys.base_prefix))')

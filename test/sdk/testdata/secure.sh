@@ -4,6 +4,7 @@ set -euo pipefail
 work=$1 tree=$(cd ../.. && pwd) at=127.$((100 + RANDOM % 100)).$((RANDOM % 256)).$((1 + RANDOM % 254))
 export WRIT_IMAGE=writ:secure-test-$$ COMPOSE_PROJECT_NAME=writ-secure-test-$$
 if [ -n "${WRIT_NODE-}" ]; then cp "$WRIT_NODE" "$work/writ"; else CGO_ENABLED=0 go build -o "$work/writ" ../../cmd/writ; fi
+echo $$ >>"$work/writ" # see compose.sh
 (cd "$tree" && scripts/image "$work/writ" "$WRIT_IMAGE")
 mkdir "$work/clone"
 cd "$work/clone"
