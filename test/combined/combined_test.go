@@ -39,7 +39,7 @@ const (
 	violationMark = "VIOLATION "
 	// stepMark begins each line in which a child process describes an action.
 	stepMark = "STEP "
-	// historyMark begins the line with the hash of a run's history.
+	// historyMark begins each line with the hash of a run's history so far.
 	historyMark = "HISTORY "
 
 	// maxCPU and maxMemory end a run that spins. A limit on real time would depend on the machine's load.

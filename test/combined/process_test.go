@@ -115,7 +115,6 @@ func (w *world) simulate() {
 		if p := currentProcess(); p != nil {
 			p.before(networkWrite)
 		}
-		_, _ = w.history.Write(append(append(binary.AppendVarint(nil, time.Now().UnixNano()), l.From...), l.To...))
 		latency := linkDelay()
 		for _, m := range w.nodes {
 			if m.name == l.From || m.name == l.To {
@@ -123,6 +122,10 @@ func (w *world) simulate() {
 			}
 		}
 		return latency
+	}
+	w.network.Written = func(host string, data []byte) {
+		_, _ = w.history.Write(append(binary.AppendVarint(nil, time.Now().UnixNano()), host...))
+		_, _ = w.history.Write(data)
 	}
 	diskHooks.write = func(fd int, offset int64, size int) {
 		if p := currentProcess(); p != nil && fd > syscall.Stderr {

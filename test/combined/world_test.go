@@ -45,7 +45,7 @@ type world struct {
 	limits      node.Limits
 	credentials *secured.Credentials
 	tree        sharding.Tree // the number of shards with which the cluster has begun
-	history     hash.Hash64   // of the time and link of each network write
+	history     hash.Hash64   // of the time, sender and data of each network write
 	client      *client.Client
 	features    []feature
 	application *application
@@ -124,6 +124,7 @@ func (w *world) runLong(steps []step) {
 }
 
 func (w *world) perform(s step, r *rand.Rand) {
+	w.printHistory()
 	w.printf(stepMark, "%d. %s", s.number, s.action.name)
 	s.action.do(w, r)
 }
@@ -142,8 +143,11 @@ func (w *world) drive(driver func()) {
 	for _, what := range slices.Sorted(maps.Keys(w.counts)) {
 		_, _ = fmt.Fprintf(os.Stdout, "%s%s: %d\n", countMark, what, w.counts[what])
 	}
-	w.printf(historyMark, "%016x", w.history.Sum64())
+	w.printHistory()
 }
+
+// printHistory precedes each action too, so that two runs show when they began to differ.
+func (w *world) printHistory() { w.printf(historyMark, "%016x", w.history.Sum64()) }
 
 func (w *world) printf(mark, format string, args ...any) {
 	text := strings.ReplaceAll(strings.TrimSpace(fmt.Sprintf(format, args...)), "\n", " | ")

@@ -53,6 +53,9 @@ func (o *overlay) changeProduct() {
 	o.replace(system+"/disk_linux.go", `unix\.Pread\(`, "syscall.Pread(") // which the test can make fail
 	o.prepend(system+"/linux.go", "ReadUncached", "if true { return f.ReadAt(b, at) }")
 
+	// The id of the process is drawn before the seed is set.
+	o.replace("internal/node/server/admin.go", `^var process = rand\.Text\(\)`, "var process = rand.Text()[:0]")
+
 	const cluster = "sharding/cluster"
 	o.declare(cluster, "//go:linkname firstFormat writ/test/combined.firstFormat\nvar firstFormat uint32")
 	o.replace(cluster+"/controller.go", `s\.ActiveFormat = max\(activeFormat\(s\), readByAll\(s\)\)$`, "$0; if firstFormat != 0 { s.ActiveFormat = firstFormat }")

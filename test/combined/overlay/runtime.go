@@ -25,6 +25,9 @@ func (o *overlay) changeGo(src string) {
 	o.prepend(maps+"/runtime_hash64.go", "memHash64Fallback", "if a := k >> 36; a == 0xc || a == 0x4 { k = 0 }")
 	o.replace(maps+"/table.go", `^const maxTableCapacity = 1024`, "const maxTableCapacity = 1 << 13")
 
+	// The stack of a panic is sent to other nodes. Its arguments are addresses and stale words of any length.
+	o.prepend(src+"/runtime/traceback.go", "printArgs", "if simulation.running && getg().writebuf != nil { return }")
+
 	// A select starts its timers in the order of their channels, which must not be that of their addresses.
 	o.replace(src+"/runtime/chan.go", `^\tbubble +\*synctestBubble$`, "$0; number uintptr")
 	o.replace(src+"/runtime/chan.go", `^\t\tc\.bubble = b$`, "$0; if simulation.channels > 0 { simulation.channels++; c.number = simulation.channels }")

@@ -26,6 +26,8 @@ type Network struct {
 	Caller func() string
 	// Latency is called for each write and handshake, and returns its time in transit. By default it is 1 ms.
 	Latency func(Link) time.Duration
+	// Written is called with the data of each write and datagram. It must not block.
+	Written func(host string, data []byte)
 
 	mu        sync.Mutex
 	lastPort  int
@@ -47,7 +49,7 @@ var _ socket.Network = (*Network)(nil)
 // NewNetwork returns a network without faults, for [socket.Replace].
 func NewNetwork() *Network {
 	return &Network{
-		Caller: func() string { return "" }, Latency: func(Link) time.Duration { return time.Millisecond },
+		Caller: func() string { return "" }, Latency: func(Link) time.Duration { return time.Millisecond }, Written: func(string, []byte) {},
 		lastPort: 30000, hosts: map[string]string{}, listeners: map[string]*listener{}, gossips: map[string]*gossipPort{},
 		cuts: map[Link]int{}, healed: make(chan struct{}),
 	}
@@ -280,6 +282,7 @@ func (c *conn) tryRead(p []byte) (n int, retryAt time.Time, err error) {
 
 func (c *conn) Write(p []byte) (int, error) {
 	latency := c.network.Latency(c.peer.incoming)
+	c.network.Written(c.incoming.To, p)
 	c.network.mu.Lock()
 	defer c.network.mu.Unlock()
 	switch {
@@ -352,6 +355,7 @@ func (n *Network) ListenGossip(address string) (memberlist.NodeAwareTransport, e
 
 func (g *gossipPort) WriteTo(data []byte, address string) (time.Time, error) {
 	n := g.network
+	n.Written(g.host, data)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if to := n.gossips[address]; to != nil && n.cuts[Link{g.host, to.host}] == 0 {
