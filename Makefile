@@ -103,11 +103,11 @@ chaos: ## Inject faults into real processes, and audit the data
 # time run nightly. These stages need the machine to themselves:
 # - test-rest and test-slow have many clusters in one process, which beside dozens of node processes gets too
 #   little CPU time to keep its leaders.
-# - pages and projects run commands with their default timeouts.
+# - pages, and at night projects, run commands with their default timeouts.
 # - console: Chromium cancels its requests whenever Docker adds or removes a network interface.
 first-checks := -check-generate -compat -chart -lint-sdk -docs -lint
-last-checks  := +pages +projects +console +race
-ci-faults    := test-16k test-next -power-cuts -sim test-release chaos-quick -combined faults compose $(addprefix -,$(side-lints))
+last-checks  := +pages +console +race
+ci-faults    := test-16k test-next -sim test-release chaos-quick -combined faults compose $(addprefix -,$(side-lints))
 # .ci/run runs "make test", and then ci-rest. The hosted CI has one job each for ci-tests, ci-faults and ci-checks.
 ci-rest      := $(first-checks) +test-rest $(ci-faults) +test-slow $(last-checks)
 ci-tests     := +test +test-rest +test-slow
@@ -127,7 +127,7 @@ ci: ## Run all that a change must pass (STAGES='lint race')
 # runs no mutants, but the 200 seeds in which every rare event must occur. Each night also runs a seventh of the
 # packages with fuzz tests, of the removed syncs, and of the long tests' fixed seeds.
 NIGHT ?= $(shell date -u +%u)
-all-nights := +chaos-alone +timing +soak-short +chaos-beside +compose faults -combined long -sim -power-cuts mutants \
+all-nights := +chaos-alone +timing +soak-short +chaos-beside +compose +projects faults -combined long -sim -power-cuts mutants \
   -fuzz -model ship machines new-postgres kubernetes signon test-ecosystem test-peers portable -cross wine arm64 race
 tonight     = $(call select,$(all-nights),$(filter-out $(if $(filter 7,$(NIGHT)),mutants),$(all-nights)))
 
