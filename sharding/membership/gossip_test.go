@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"maps"
 	"net"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -25,10 +26,13 @@ func fast(m *memberlist.Config) {
 	m.TCPTimeout = time.Second
 }
 
-func config(name string, seeds ...string) Config {
+// config names the cluster after the test and its process. Nodes keep calling the ports of lost members, which
+// another test's nodes may have by then.
+func config(t *testing.T, name string, seeds ...string) Config {
+	t.Helper()
 	return Config{
 		Self:    Member{Name: name, Incarnation: "inc-" + name, GRPC: ":7001", HTTP: "0.0.0.0:8001", Raft: "raft.example:9001", Zone: "z"},
-		Cluster: "test", Bind: "127.0.0.1:0", Join: seeds, RejoinInterval: 100 * time.Millisecond, tune: fast,
+		Cluster: fmt.Sprintf("test-%d-%p", os.Getpid(), t), Bind: "127.0.0.1:0", Join: seeds, RejoinInterval: 100 * time.Millisecond, tune: fast,
 	}
 }
 
@@ -85,9 +89,9 @@ func settled(t *testing.T, g *Gossip) {
 
 func TestMembersFindEachOther(t *testing.T) {
 	t.Parallel()
-	a := start(t, config("a"))
-	b := start(t, config("b", addr(a)))
-	c := start(t, config("c", addr(b)))
+	a := start(t, config(t, "a"))
+	b := start(t, config(t, "b", addr(a)))
+	c := start(t, config(t, "c", addr(b)))
 	for _, g := range []*Gossip{a, b, c} {
 		await(t, g, "three members", sees(g, "a", "b", "c"))
 	}
@@ -103,15 +107,15 @@ func TestMembersFindEachOther(t *testing.T) {
 
 func TestKeyAndClusterNameSeparate(t *testing.T) {
 	t.Parallel()
-	a := config("a")
+	a := config(t, "a")
 	a.Keys = [][]byte{[]byte("0123456789abcdef")}
 	ga := start(t, a)
-	foreignNode := config("b", addr(ga))
+	foreignNode := config(t, "b", addr(ga))
 	gb := start(t, foreignNode)
-	other := config("c", addr(ga))
+	other := config(t, "c", addr(ga))
 	other.Keys, other.Cluster = a.Keys, "other"
 	gc := start(t, other)
-	friend := config("d", addr(ga))
+	friend := config(t, "d", addr(ga))
 	friend.Keys = a.Keys
 	gd := start(t, friend)
 	await(t, gd, "two members", sees(gd, "a", "d"))
@@ -126,12 +130,12 @@ func TestKeyAndClusterNameSeparate(t *testing.T) {
 
 func TestMembersOfAnotherClusterAreRefused(t *testing.T) {
 	t.Parallel()
-	one, two := config("a"), config("b")
+	one, two := config(t, "a"), config(t, "b")
 	one.Self.ClusterID, two.Self.ClusterID = "cluster-1", "cluster-2"
 	a := start(t, one)
 	two.Join = []string{addr(a)}
 	b := start(t, two)
-	fresh := start(t, config("c", addr(a), addr(b)))
+	fresh := start(t, config(t, "c", addr(a), addr(b)))
 	await(t, fresh, "members of both", sees(fresh, "a", "b", "c"))
 	await(t, a, "the fresh one only", sees(a, "a", "c"))
 	await(t, b, "the fresh one only", sees(b, "b", "c"))
@@ -162,7 +166,7 @@ func TestPartitionHealsWithoutRestart(t *testing.T) {
 	block := func(string) bool { mu.Lock(); defer mu.Unlock(); return cut }
 	set := func(v bool) { mu.Lock(); defer mu.Unlock(); cut = v }
 	configure := func(name string, seeds ...string) Config {
-		c := config(name, seeds...)
+		c := config(t, name, seeds...)
 		c.block = block
 		return c
 	}
@@ -185,8 +189,8 @@ func TestPartitionHealsWithoutRestart(t *testing.T) {
 
 func TestLeaveIsSeenAtOnce(t *testing.T) {
 	t.Parallel()
-	a := start(t, config("a"))
-	b := start(t, config("b", addr(a)))
+	a := start(t, config(t, "a"))
+	b := start(t, config(t, "b", addr(a)))
 	await(t, a, "two members", sees(a, "a", "b"))
 	await(t, b, "two members", sees(b, "a", "b"))
 	noError(t, b.Leave(30*time.Second))
@@ -202,13 +206,13 @@ func TestLeaveIsSeenAtOnce(t *testing.T) {
 
 func TestBackAtAnotherAddress(t *testing.T) {
 	t.Parallel()
-	a := start(t, config("a"))
-	b := start(t, config("b", addr(a)))
+	a := start(t, config(t, "a"))
+	b := start(t, config(t, "b", addr(a)))
 	await(t, a, "two members", sees(a, "a", "b"))
 	if err := b.Close(); err != nil { // as if killed
 		t.Fatal(err)
 	}
-	again := config("b", addr(a))
+	again := config(t, "b", addr(a))
 	again.Self.Incarnation = "inc-new"
 	b2 := start(t, again)
 	settled(t, b2)
@@ -223,7 +227,7 @@ func TestBackAtAnotherAddress(t *testing.T) {
 func TestNewAddressIsToldUntilItIsTaken(t *testing.T) {
 	t.Parallel()
 	unsynced := func(name string, seeds ...string) Config {
-		c := config(name, seeds...)
+		c := config(t, name, seeds...)
 		c.tune = func(m *memberlist.Config) {
 			fast(m)
 			m.PushPullInterval, m.SuspicionMult, m.TCPTimeout = 0, 40, 10*time.Second // the suspicion outlasts the start
@@ -251,7 +255,7 @@ func TestNewAddressIsToldUntilItIsTaken(t *testing.T) {
 func TestSecondProcessWithOneNameGivesUp(t *testing.T) {
 	t.Parallel()
 	patient := func(name string, seeds ...string) Config {
-		c := config(name, seeds...)
+		c := config(t, name, seeds...)
 		c.tune = func(m *memberlist.Config) {
 			fast(m)
 			m.ProbeInterval = 0             // never: a name whose owner is suspected to be dead is to be had
@@ -288,9 +292,9 @@ func TestSecondProcessWithOneNameGivesUp(t *testing.T) {
 // for the ghost of an earlier run, and both stay.
 func TestFirstProcessAnswersWhileItWaits(t *testing.T) {
 	t.Parallel()
-	first := start(t, config("b"))
+	first := start(t, config(t, "b"))
 	settled(t, first)
-	second, err := create(t.Context(), t.Context(), config("b").withDefaults()) // does only what it is told
+	second, err := create(t.Context(), t.Context(), config(t, "b").withDefaults()) // does only what it is told
 	noError(t, err)
 	t.Cleanup(func() {
 		if err := second.list.Shutdown(); err != nil {
@@ -314,8 +318,8 @@ func TestFirstProcessAnswersWhileItWaits(t *testing.T) {
 
 func TestPortInUse(t *testing.T) {
 	t.Parallel()
-	a := start(t, config("a"))
-	c := config("b")
+	a := start(t, config(t, "a"))
+	c := config(t, "b")
 	c.Bind = addr(a)
 	_, err := Start(t.Context(), c)
 	if err == nil || !strings.Contains(err.Error(), "in use by another process") || !strings.Contains(err.Error(), c.Bind) {
@@ -335,12 +339,12 @@ func TestConfigErrorsNameEverything(t *testing.T) {
 
 func TestMetadataTooLargeIsAnError(t *testing.T) {
 	t.Parallel()
-	c := config("a")
+	c := config(t, "a")
 	c.Self.Zone = strings.Repeat("z", 600)
 	if _, err := Start(t.Context(), c); err == nil || !strings.Contains(err.Error(), "512") {
 		t.Errorf("got %v", err)
 	}
-	g := start(t, config("b"))
+	g := start(t, config(t, "b"))
 	if err := g.SetClusterID(strings.Repeat("c", 600)); err == nil {
 		t.Error("no error")
 	}
@@ -351,7 +355,7 @@ func TestMetadataTooLargeIsAnError(t *testing.T) {
 
 func TestAdvertise(t *testing.T) {
 	t.Parallel()
-	c := config("a")
+	c := config(t, "a")
 	c.Bind, c.Advertise = "0.0.0.0:0", "localhost:0"
 	g := start(t, c)
 	if host, port, err := splitPort(addr(g)); err != nil || !net.ParseIP(host).IsLoopback() || port == 0 {
@@ -380,8 +384,8 @@ func (l *lines) String() string {
 func TestSeedThatCannotBeResolved(t *testing.T) {
 	t.Parallel()
 	var log lines
-	a := start(t, config("a"))
-	c := config("b", "no such name:1", addr(a))
+	a := start(t, config(t, "a"))
+	c := config(t, "b", "no such name:1", addr(a))
 	c.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	b := start(t, c)
 	settled(t, b)
@@ -399,7 +403,7 @@ func TestSeedThatCannotBeResolved(t *testing.T) {
 func TestLeaderHintsReachEverybody(t *testing.T) {
 	t.Parallel()
 	cluster := func(name string, seeds ...string) Config {
-		c := config(name, seeds...)
+		c := config(t, name, seeds...)
 		c.Self.ClusterID = "x"
 		return c
 	}
@@ -419,7 +423,7 @@ func TestLeaderHintsReachEverybody(t *testing.T) {
 	}
 	await(t, b, "the hints", knows(b))
 	// One that comes late, and learns its cluster later still.
-	c := start(t, config("c", addr(a)))
+	c := start(t, config(t, "c", addr(a)))
 	await(t, c, "the others", sees(c, "a", "b", "c"))
 	noError(t, c.SetClusterID("x"))
 	await(t, c, "the hints", knows(c))
@@ -432,7 +436,7 @@ func TestLeaderHintsReachEverybody(t *testing.T) {
 func TestLostHintsComeAgain(t *testing.T) {
 	t.Parallel()
 	cluster := func(name string, seeds ...string) Config {
-		c := config(name, seeds...)
+		c := config(t, name, seeds...)
 		c.Self.ClusterID = "x"
 		c.tune = func(m *memberlist.Config) {
 			fast(m)
@@ -460,13 +464,13 @@ func TestLostHintsComeAgain(t *testing.T) {
 
 func TestManyNodes(t *testing.T) {
 	t.Parallel()
-	first := start(t, config("n00"))
+	first := start(t, config(t, "n00"))
 	names := []string{"n00"}
 	all := []*Gossip{first}
 	for i := 1; i < 8; i++ {
 		name := fmt.Sprintf("n%02d", i)
 		names = append(names, name)
-		all = append(all, start(t, config(name, addr(first))))
+		all = append(all, start(t, config(t, name, addr(first))))
 	}
 	for _, g := range all {
 		await(t, g, "all members", sees(g, names...))

@@ -21,7 +21,7 @@ func TestNodesBehindABrokenLinkMeetThroughAReturningNode(t *testing.T) {
 	over := make(chan struct{})
 	defer close(over)
 	configure := func(name string, seeds ...string) Config {
-		c := config(name, seeds...)
+		c := config(t, name, seeds...)
 		c.RejoinInterval = time.Hour
 		c.tune = func(m *memberlist.Config) {
 			fast(m)

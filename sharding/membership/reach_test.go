@@ -9,10 +9,10 @@ func TestKeysThatDifferAreNamed(t *testing.T) {
 	t.Parallel()
 	const one, other = "0123456789abcdef", "fedcba9876543210"
 	for _, keys := range [][2]string{{one, other}, {one, ""}, {"", one}} {
-		c := config("a")
+		c := config(t, "a")
 		c.Keys = [][]byte{[]byte(keys[0])}
 		a := start(t, c)
-		c = config("b", addr(a))
+		c = config(t, "b", addr(a))
 		c.Keys, c.tune = [][]byte{[]byte(keys[1])}, nil
 		b := start(t, c)
 		settled(t, b)
@@ -26,10 +26,10 @@ func TestKeysThatDifferAreNamed(t *testing.T) {
 
 func TestWhoIsCutOff(t *testing.T) {
 	t.Parallel()
-	c := config("a")
+	c := config(t, "a")
 	c.tune = nil // nobody is held for dead in haste
 	a := start(t, c)
-	start(t, config("b", addr(a)))
+	start(t, config(t, "b", addr(a)))
 	await(t, a, "two members", sees(a, "a", "b"))
 	for _, x := range []struct{ leaders, voters, want string }{
 		{"", "", ""},
@@ -46,7 +46,7 @@ func TestWhoIsCutOff(t *testing.T) {
 func TestAdvertisedHostHasNoPort(t *testing.T) {
 	t.Parallel()
 	for advertise, refused := range map[string]bool{"[host1:7402]:7402": true, "host1:7402": false, "[fd00::1]:7402": false} {
-		c := config("a")
+		c := config(t, "a")
 		c.Advertise = advertise
 		if err := c.Validate(); (err != nil) != refused {
 			t.Errorf("%s: %v", advertise, err)

@@ -29,9 +29,9 @@ func balancer(t *testing.T, to string) net.Listener {
 
 func TestSeedsTellMembersFromBalancers(t *testing.T) {
 	t.Parallel()
-	a := start(t, config("a"))
+	a := start(t, config(t, "a"))
 	front := balancer(t, addr(a))
-	c := config("b", addr(a), front.Addr().String())
+	c := config(t, "b", addr(a), front.Addr().String())
 	c.RejoinInterval = 20 * time.Millisecond
 	b := start(t, c)
 	seed := func(address string) Seed {
@@ -52,7 +52,7 @@ func TestSeedsTellMembersFromBalancers(t *testing.T) {
 // With IPVS, a Service's address belongs to an interface of each machine, and still leads to other nodes.
 func TestSeedAtAnAddressOfThisMachineIsTried(t *testing.T) {
 	t.Parallel()
-	a, b := start(t, config("a")), start(t, config("b"))
+	a, b := start(t, config(t, "a")), start(t, config(t, "b"))
 	service := balancer(t, addr(a)).Addr().String()
 	_, port, _ := net.SplitHostPort(service)
 	onAllInterfaces := &Gossip{config: Config{Bind: "0.0.0.0:" + port}, list: b.list, logger: b.logger, address: b.address}
