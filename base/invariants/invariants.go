@@ -1,9 +1,11 @@
-// Package invariants checks a component's invariants in binaries that are built with the tag "invariants", as the
-// combined test and the simulation are. Other binaries pay nothing, because the compiler removes the check:
+// Package invariants checks a component's invariants in binaries that are built with the tag "writ_invariants", as
+// the combined test and the simulation are. Other binaries pay nothing, because the compiler removes the check:
 //
 //	if invariants.Enabled {
 //		invariants.Check(logger, l.checkOrder())
 //	}
+//
+// The tag "invariants" is Pebble's. With it, Pebble chooses how to seek by an iterator's address, so seeds do not repeat.
 package invariants
 
 import "log/slog"
