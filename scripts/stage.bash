@@ -128,7 +128,7 @@ chaos_tests() { go test -v -vet=off -count=1 -parallel 6 -timeout=1h -run "$1" .
 combined_tests() {
 	local overlay
 	overlay=$(scripts/with-pinned-go go run ./test/combined/overlay "dist/overlay/$stage")
-	COMBINED_SEEDS=${COMBINED_SEEDS:-fixed} rare_gc scripts/with-pinned-go go test -tags writ_invariants -overlay "$overlay" -vet=off -count=1 -timeout=0 ./test/combined "$@"
+	COMBINED_SEEDS=${COMBINED_SEEDS:-fixed} rare_gc scripts/with-pinned-go go test -tags selfcheck -overlay "$overlay" -vet=off -count=1 -timeout=0 ./test/combined "$@"
 }
 
 # on_kubernetes TEST runs a test of test/ship in a new Kubernetes cluster.

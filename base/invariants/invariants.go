@@ -1,4 +1,4 @@
-// Package invariants checks a component's invariants in binaries that are built with the tag "writ_invariants", as
+// Package invariants checks a component's invariants in binaries that are built with the tag "selfcheck", as
 // the combined test and the simulation are. Other binaries pay nothing, because the compiler removes the check:
 //
 //	if invariants.Enabled {

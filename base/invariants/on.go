@@ -1,4 +1,4 @@
-//go:build writ_invariants
+//go:build selfcheck
 
 package invariants
 

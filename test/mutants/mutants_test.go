@@ -124,7 +124,7 @@ func TestSimulationCatchesMutants(t *testing.T) {
 		t.Skip("SKIP: runs with WRIT_LONG=1 only")
 	}
 	all, overlay := selected(t)
-	binary := build(t, overlay, "test/sim", "writ_invariants")
+	binary := build(t, overlay, "test/sim", "selfcheck")
 	if output, err := simulate(t, binary, "", "SIM_SEEDS=40"); err != nil {
 		t.Fatalf("the simulation must pass without a mutant: %v\n%s", err, output)
 	}
@@ -174,7 +174,7 @@ func TestCombinedTestCatchesMutants(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	binary := build(t, strings.TrimSpace(string(extended)), "test/combined", "writ_invariants")
+	binary := build(t, strings.TrimSpace(string(extended)), "test/combined", "selfcheck")
 	combined := func(mutant string, seed int) (string, error) {
 		cmd := command(t.Context(), binary, "test/combined", mutant, "-test.run", "^TestCombined$")
 		cmd.Env = append(cmd.Env, fmt.Sprint("COMBINED_SEEDS=", seed), "COMBINED_SHORTEN=0", "COMBINED_REPEAT=0", "COMBINED_DURATION=")
